@@ -23,7 +23,7 @@ locked() {
     cargo pkgid "$1" | sed 's/.*@//; s/\./_/g'
 }
 aws_lc=aws_lc_$(locked aws-lc-sys)
-libraries=("ring_core_$(locked ring)_" "$aws_lc" "aws_lc_rs_$(locked aws-lc-rs)_sys" mimalloc)
+libraries=("ring_core_$(locked ring)_" "$aws_lc" "aws_lc_rs_$(locked aws-lc-rs)_sys" mimalloc lua)
 arguments=()
 for target in "${TARGETS[@]}"; do
     arguments+=(--target "$target" --config "target.$target.$aws_lc.rustc-cfg=['universal']")

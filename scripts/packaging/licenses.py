@@ -28,6 +28,11 @@ def crates_by_licence() -> dict[str, list[str]]:
     crates = defaultdict(list)
     for package in metadata["packages"]:
         name = f"{package['name']} v{package['version']}"
+        if package["name"] == "lua-src":
+            # Only a build script uses this crate, but its interpreter is linked.
+            header = Path(package["manifest_path"]).parent / "lua-5.1.5" / "lua.h"
+            text = header.read_text(encoding="utf-8")
+            crates[text[text.rindex("* Copyright (C)") : text.rindex("*/")]].append("Lua 5.1.5")
         # Our own crates have no source.
         if name not in linked or package["source"] is None:
             continue

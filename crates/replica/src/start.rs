@@ -247,6 +247,7 @@ fn options(
         ack_timeout_ms: millis(config.replication().ack_timeout),
         return_within_ms: millis(config.cluster().return_within),
         bytes_max: memory / shards,
+        evicts_keys: config.resp().evicts_keys(),
         user_limit: config.session().user_limit(),
         session_events: false,
         limits: config.session().limits,

@@ -56,7 +56,7 @@ const PACKAGES: [(&str, &str); 14] = [
 ];
 
 /// External crates that only one crate may use.
-const FENCED: [(&str, &str); 8] = [
+const FENCED: [(&str, &str); 9] = [
     ("openraft", "membership"),
     ("quinn", "transport"),
     ("quinn-proto", "transport"),
@@ -65,6 +65,7 @@ const FENCED: [(&str, &str); 8] = [
     ("rcgen", "transport"),
     ("config", "replica"),
     ("bincode", "protocol"),
+    ("mlua", "resp-server"),
 ];
 
 /// The lints of the workspace forbid unsafe code. This crate of the tests has its own.

@@ -160,11 +160,14 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ("resp.connections_max", NEEDS_TCP),
     ("resp.discard", NEEDS_TCP),
     ("resp.final", NEEDS_TCP),
+    ("resp.flushdb", NEEDS_TCP),
     ("resp.key_bytes_max", "it limits keys of the Redis port, which the visitors do not use"),
     ("resp.listen", NEEDS_TCP),
+    ("resp.maxmemory_policy", "it evicts keys of the Redis port, which the visitors do not use"),
     ("resp.move_from", NEEDS_TCP),
     ("resp.move_to", NEEDS_TCP),
     ("resp.password_file", NEEDS_TCP),
+    ("resp.scripts", NEEDS_TCP),
     ("resp.wait_max", NEEDS_TCP),
 ];
 

@@ -157,6 +157,7 @@ fn options(incarnation: Incarnation) -> Options {
     Options {
         user_limit: None,
         session_events: false,
+        evicts_keys: false,
         incarnation,
         name: NAMES[0].into(),
         shard: 0,

@@ -74,6 +74,8 @@ pub struct Settings {
     pub wait_max: Duration,
     /// `resp.key_bytes_max`
     pub key_bytes_max: usize,
+    /// True if `resp.maxmemory_policy` evicts keys.
+    pub evicts_keys: bool,
     /// `limits.frame_bytes_max`
     pub frame_bytes_max: usize,
     /// `replication.ack_required`

@@ -1,9 +1,22 @@
 //! What operators may learn about keys: never a name or a value.
 
-use session::{Session, SessionKey, Time};
+use std::collections::BTreeMap;
 
-use crate::record::{self, Record, Role};
-use crate::{Host, Key, Keyspace, Kind, Result};
+use session::{Session, SessionKey, Slot, Time};
+use tokio::task::coop::consume_budget;
+
+use crate::reading::slot_keys;
+use crate::record::{self, NEVER, Record, Role};
+use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
+
+/// The keys of one database.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCount {
+    /// All of them.
+    pub keys: usize,
+    /// Those with an expiry.
+    pub expiring: usize,
+}
 
 /// A record without its name and its content.
 pub struct RecordSummary {
@@ -50,4 +63,38 @@ impl<H: Host> Keyspace<H> {
         let leading = entry.leading().and_then(|it| RecordSummary::of(it.key, &it.session));
         Ok(leading.map(|summary| RecordSummary { bytes, ..summary }))
     }
+
+    /// Counts the keys of which this node has a copy, by database. It asks no other node, and leaves
+    /// out databases without keys.
+    pub async fn count_own_keys(&self) -> BTreeMap<u8, KeyCount> {
+        let mut counts: BTreeMap<u8, KeyCount> = BTreeMap::new();
+        let now = self.now();
+        for slot in 0..Slot::COUNT {
+            let keys = slot_keys(slot);
+            self.host().read_own_copies(*keys.start(), |node| {
+                // A key may have several records.
+                let mut expiries = BTreeMap::new();
+                for (_, session) in node.store().sessions_in(keys) {
+                    if let Some(key) = Key::of(session)
+                        && key.database < DATABASES
+                        && has_content(session, now)
+                    {
+                        expiries.insert((key.database, key.name), record::expiry(session));
+                    }
+                }
+                for ((database, _), expiry) in expiries {
+                    let count = counts.entry(database).or_default();
+                    count.keys += 1;
+                    count.expiring += usize::from(expiry != NEVER);
+                }
+            });
+            consume_budget().await;
+        }
+        counts
+    }
+}
+
+fn has_content(session: &Session, now: Time) -> bool {
+    let Some((role @ Role::Data(_), _)) = record::identity(session) else { return false };
+    now < record::end_of(session, role) && !record::is_empty(session, role)
 }

@@ -11,7 +11,9 @@
 //! ```text
 //! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
 //!            migration and inspection serve a move from a Redis, and operators
+//!            turns lets the scripts of one key run one at a time
 //! records    reading and writing find and change them; sweep and upgrade replace them
+//!            eviction tells the node which of them are read
 //! meaning    entry: what the records of a name mean together
 //! layout     record, elements, tally, number: how a session stores a record
 //! host       what all of this needs from the node
@@ -21,6 +23,7 @@ mod additions;
 mod elements;
 mod entry;
 mod events;
+mod eviction;
 mod hashes;
 mod host;
 mod inspection;
@@ -38,6 +41,7 @@ mod sweep;
 mod tally;
 #[cfg(test)]
 mod test_host;
+mod turns;
 mod upgrade;
 mod writing;
 
@@ -50,24 +54,30 @@ use tokio::sync::Mutex;
 
 pub use self::events::Message;
 pub use self::host::{Host, NewSession, Settings};
-pub use self::inspection::RecordSummary;
+pub use self::inspection::{KeyCount, RecordSummary};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX};
-pub use self::locks::SharedLock;
+pub use self::locks::{Life, SharedLock};
 pub use self::sorted_sets::{ScoreCounts, ScoreIf};
+pub use self::turns::Turn;
 
 /// The keys of all databases. Clones share them, and keep the node running.
 #[derive(Clone)]
-pub struct Keyspace<H>(Arc<Inner<H>>);
+pub struct Keyspace<H: Host>(
+    Arc<Inner<H>>,
+    /// The time at which the clock of this handle has stopped.
+    Option<Time>,
+);
 
 /// A handle that keeps neither the keyspace nor its node running.
-pub struct WeakKeyspace<H>(Weak<Inner<H>>);
+pub struct WeakKeyspace<H: Host>(Weak<Inner<H>>);
 
-struct Inner<H> {
+struct Inner<H: Host> {
     host: H,
     settings: Settings,
     is_final: Box<NameFilter>,
     /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
     additions: Vec<Mutex<()>>,
+    queues: turns::Queues<H>,
     has_seen_lasting: AtomicBool,
     short_life_warning: Once,
     writes_missing_an_owner: AtomicU64,
@@ -261,6 +271,7 @@ impl<H: Host> Keyspace<H> {
             settings,
             is_final: Box::new(is_final),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
+            queues: turns::Queues::default(),
             has_seen_lasting: AtomicBool::new(false),
             short_life_warning: Once::new(),
             writes_missing_an_owner: AtomicU64::new(0),
@@ -270,7 +281,14 @@ impl<H: Host> Keyspace<H> {
         });
         host.register(WeakKeyspace(Arc::downgrade(&inner)));
         tokio::spawn(sweep::run(WeakKeyspace(Arc::downgrade(&inner))));
-        Ok(Self(inner))
+        Ok(Self(inner, None))
+    }
+
+    /// A handle for which it is always now, so that no key expires between two commands of a script.
+    /// Otherwise `INCR` after `EXISTS` could create a counter that never expires.
+    #[must_use]
+    pub fn with_stopped_clock(&self) -> Self {
+        Self(self.0.clone(), Some(self.now()))
     }
 
     /// The counts of this node.
@@ -290,15 +308,15 @@ impl<H: Host> Keyspace<H> {
     }
 
     fn now(&self) -> Time {
-        self.host().cluster_time()
+        self.1.unwrap_or_else(|| self.host().cluster_time())
     }
 }
 
-impl<H> WeakKeyspace<H> {
+impl<H: Host> WeakKeyspace<H> {
     /// The keyspace, unless its last clone was dropped.
     #[must_use]
     pub fn upgrade(&self) -> Option<Keyspace<H>> {
-        self.0.upgrade().map(Keyspace)
+        Some(Keyspace(self.0.upgrade()?, None))
     }
 }
 
@@ -314,7 +332,7 @@ impl Expiry {
     }
 }
 
-impl<H: fmt::Debug> fmt::Debug for Keyspace<H> {
+impl<H: Host + fmt::Debug> fmt::Debug for Keyspace<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Keyspace").field(&self.0.host).finish()
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::limits::{EDITS_MAX, FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX, SKEW_MS_MAX};
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -89,6 +89,23 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often a command looks for a key that a process outside of the cluster may hold.
 pub(crate) const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Life of the lease under which a node runs the scripts of one key, in milliseconds. After a crash,
+/// the other nodes take over within the default of `resp.wait_max`.
+pub(crate) const LEASE_MS: u64 = 3_000;
+
+/// A script renews its lease after this time.
+pub(crate) const LEASE_RENEWED_AFTER: Duration = Duration::from_secs(1);
+
+/// How long further scripts of a node may begin under one lease. Each node that wants the lease
+/// delays the others by this much.
+pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
+
+/// How long a node keeps a lease for the next script of a client on the same machine.
+pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);
+
+/// Longest pause between two looks at a lease that another node has.
+pub(crate) const LEASE_POLL_MAX: Duration = Duration::from_millis(8);
+
 /// Slots that a scan reads at once.
 pub(crate) const SCAN_SLOTS_MAX: u16 = 64;
 
@@ -110,5 +127,6 @@ const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
 const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
 const _: () =
     assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
+const _: () = assert!(LEASE_MS > 2 * LEASE_RENEWED_AFTER.as_millis() as u64 + SKEW_MS_MAX);
 const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);
 const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

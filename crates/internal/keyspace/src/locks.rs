@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use session::Time;
+use session::{SessionKey, Time};
 
+use crate::entry::Entry;
 use crate::writing::Restarts;
-use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Result};
+use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// What follows the name of a shared lock in the name of its readers.
 const READERS_SUFFIX: &[u8] = b":__readers__";
@@ -18,8 +19,12 @@ const READERS_SUFFIX: &[u8] = b":__readers__";
 /// expiry at the same time seldom need to correct each other.
 const READERS_LINGER_MS: u64 = 60_000;
 
+/// Tells a key from one that is created under the same name after its deletion or expiry.
+#[derive(Clone, Copy)]
+pub struct Life(SessionKey);
+
 /// A lock for one writer or many readers, as one of its users sees it.
-pub struct SharedLock<'a, H> {
+pub struct SharedLock<'a, H: Host> {
     keys: &'a Keyspace<H>,
     writer: Key<'a>,
     readers_name: Vec<u8>,
@@ -35,21 +40,35 @@ enum Writer {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// Changes the expiry of a string for which `is_own` is true; false if there is none. It never
-    /// changes a string that was created after the check.
-    pub async fn expire_own(
+    /// The string of a key, and which life of the key has it.
+    pub async fn get_with_life(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, Life)>> {
+        let entry = self.entry(key).await?;
+        let life = entry.live.first().map(|record| Life(record.key));
+        Ok(entry.string()?.map(<[u8]>::to_vec).zip(life))
+    }
+
+    /// Changes the expiry of a key; false if this life of it is over. So a script that has checked
+    /// the token of a lock never changes the lock of the next holder.
+    pub async fn expire_life(&self, key: Key<'_>, life: Life, expiry: Expiry) -> Result<bool> {
+        let has_life = |entry: &Entry| Ok(entry.live.iter().any(|record| record.key == life.0));
+        self.expire_own(key, expiry, has_life).await
+    }
+
+    /// Changes the expiry of a key for which `is_own` is true. It never changes a key that was
+    /// created after the check.
+    async fn expire_own(
         &self,
         key: Key<'_>,
         expiry: Expiry,
-        is_own: impl Fn(&[u8]) -> bool,
+        is_own: impl Fn(&Entry) -> Result<bool>,
     ) -> Result<bool> {
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_change(key).await?;
-            if !entry.string()?.is_some_and(&is_own) {
+            if !is_own(&entry)? {
                 return Ok(false);
             }
-            if expiry == Expiry::Keep || self.write_expiry(key, &entry, expiry).await? {
+            if self.write_expiry(key, &entry, expiry).await? {
                 return Ok(true);
             }
             restarts.pause().await?;
@@ -65,6 +84,12 @@ impl<H: Host> Keyspace<H> {
 }
 
 impl<H: Host> SharedLock<'_, H> {
+    /// True if a writer has the lock in this form, or readers have had it lately.
+    pub async fn is_in_use(&self) -> Result<bool> {
+        Ok(self.keys.kind(self.writer).await? == Some(Kind::String)
+            || self.keys.kind(self.readers_key()).await?.is_some())
+    }
+
     /// Takes the lock alone; false if anybody else holds it. The only reader may do so too.
     pub async fn write(&self, time_ms: u64) -> Result<bool> {
         let is_renewed = match self.writer().await? {
@@ -145,7 +170,8 @@ impl<H: Host> SharedLock<'_, H> {
     }
 
     async fn renew_writer(&self, time_ms: u64) -> Result<bool> {
-        self.keys.expire_own(self.writer, after(time_ms), |token| token == self.token).await
+        let has_token = |entry: &Entry| Ok(entry.string()? == Some(self.token));
+        self.keys.expire_own(self.writer, after(time_ms), has_token).await
     }
 
     async fn remove_writer(&self) -> Result<bool> {
@@ -227,5 +253,20 @@ mod tests {
         assert_eq!(writer.write(HOUR_MS).await, Ok(false));
         assert_eq!(reader.release().await, Ok(true));
         assert_eq!(writer.write(HOUR_MS).await, Ok(true));
+    }
+
+    #[tokio::test]
+    async fn a_script_that_has_read_a_lock_leaves_that_of_the_next_holder_alone() {
+        let host = TestHost::new();
+        let keys = host.keyspace();
+        let key = Key { database: 0, name: b"lock" };
+        keys.set(key, b"ada", after(10), Condition::IfAbsent).await.unwrap();
+        let script = keys.with_stopped_clock();
+        let (_, life) = script.get_with_life(key).await.unwrap().unwrap();
+        host.advance_clock(std::time::Duration::from_millis(10));
+        assert_eq!(script.kind(key).await, Ok(Some(Kind::String)));
+        assert_eq!(keys.set(key, b"bob", after(10), Condition::IfAbsent).await, Ok(true));
+        assert_eq!(script.expire_life(key, life, Expiry::InMs(0)).await, Ok(false));
+        assert_eq!(keys.get(key).await, Ok(Some(b"bob".to_vec())));
     }
 }

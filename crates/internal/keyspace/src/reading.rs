@@ -87,6 +87,7 @@ impl<H: Host> Keyspace<H> {
             loop {
                 let (entry, is_certain) = self.look_up(key, needs).await?;
                 if is_certain {
+                    self.note_read(&entry);
                     return Ok(entry);
                 }
                 Box::pin(sleep(DOUBT_POLL_INTERVAL)).await;

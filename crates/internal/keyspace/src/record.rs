@@ -16,7 +16,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{StateRef, Store};
-use session::reserved::{EXPIRES_AT, NAMESPACE};
+use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue,
     EndReason, RECORD_USER_PREFIX, Session, SessionKey, Time, Timestamp, UserName,
@@ -29,7 +29,6 @@ use crate::{Key, Kind};
 /// The expiry of a key that has none.
 pub(crate) const NEVER: Time = Time(u64::MAX);
 
-const IDENTITY: &str = "k";
 pub(crate) const VALUE: AttributeName = AttributeName::from_static("v");
 pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
@@ -65,7 +64,7 @@ impl Role {
             Self::Data(Kind::Hash) => b'h',
             Self::Data(Kind::Set) => b's',
             Self::Data(Kind::SortedSet) => b'z',
-            Self::Marker => b'x',
+            Self::Marker => DELETION_MARKER,
         }
     }
 }
@@ -86,7 +85,7 @@ impl<'a> Key<'a> {
         let register = |name, value| Edit::SetRegister(AttributeName::from_static(name), value);
         let mut edits = vec![
             register(NAMESPACE, namespace(self.database)),
-            register(IDENTITY, [&[role.tag()], self.name].concat().into()),
+            register(RECORD_IDENTITY, [&[role.tag()], self.name].concat().into()),
         ];
         if expiry != NEVER {
             edits.push(register(EXPIRES_AT, expiry.0.to_be_bytes().as_slice().into()));
@@ -113,7 +112,7 @@ pub(crate) fn identity(session: &Session) -> Option<(Role, &[u8])> {
     if !session.header.is_record() {
         return None;
     }
-    let (tag, name) = session.attributes.register(IDENTITY)?.split_first()?;
+    let (tag, name) = session.attributes.register(RECORD_IDENTITY)?.split_first()?;
     Some((Role::ALL.into_iter().find(|role| role.tag() == *tag)?, name))
 }
 

@@ -18,8 +18,11 @@ impl<H: Host> Keyspace<H> {
         let now = self.now();
         self.with_only_string(key, |only| {
             let live = only.filter(|(_, it)| now < record::end_of(it, STRING));
-            reply(live.map(|(_, it)| record::string(it)))
-        })
+            if live.is_some_and(|(_, it)| self.must_note_read(it)) {
+                return None;
+            }
+            Some(reply(live.map(|(_, it)| record::string(it))))
+        })?
     }
 
     /// Calls `read` under the lock of a shard, for a name whose only record is a string without

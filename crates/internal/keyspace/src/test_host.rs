@@ -24,23 +24,35 @@ pub(crate) struct TestHost {
     node: Arc<Mutex<Node>>,
     now: Arc<Mutex<Time>>,
     wire_version: Arc<Mutex<u8>>,
+    evicts_keys: bool,
 }
 
 impl TestHost {
     pub(crate) const WAIT_MAX: Duration = Duration::from_millis(200);
 
     pub(crate) fn new() -> Self {
+        Self::with_memory(usize::MAX, false)
+    }
+
+    /// A node that evicts keys at this limit.
+    pub(crate) fn evicting(bytes_max: usize) -> Self {
+        Self::with_memory(bytes_max, true)
+    }
+
+    fn with_memory(bytes_max: usize, evicts_keys: bool) -> Self {
         let now = Time(1_800_000_000_000);
         let name = MemberName("a".into());
         let incarnation = Incarnation::of_start(now, 0);
         let mut view = View::fixed([name.clone()], Copies::All);
         view.started(&name, incarnation);
-        let mut node = Node::new(Options::new(incarnation, name), view, now);
+        let options = Options { bytes_max, evicts_keys, ..Options::new(incarnation, name) };
+        let mut node = Node::new(options, view, now);
         node.handle_tick(now);
         Self {
             node: Arc::new(node.into()),
             now: Arc::new(now.into()),
             wire_version: Arc::new(WIRE_VERSION.into()),
+            evicts_keys,
         }
     }
 
@@ -89,6 +101,7 @@ impl Host for TestHost {
         Settings {
             wait_max: Self::WAIT_MAX,
             key_bytes_max: 2 << 20,
+            evicts_keys: self.evicts_keys,
             frame_bytes_max: protocol::limits::FRAME_BYTES_MAX,
             ack_required: false,
             session_limits: SessionLimits::default(),

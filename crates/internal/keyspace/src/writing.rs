@@ -296,7 +296,7 @@ pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
     Commit { key: record.key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
-const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {
+pub(crate) const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {
     Commit { key, lifecycle: Lifecycle::End(reason), context, edits: Vec::new(), level: Ack::All }
 }
 

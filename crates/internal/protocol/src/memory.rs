@@ -21,6 +21,7 @@ use crate::users::expires_at;
 #[derive(Clone, Hash)]
 pub(crate) struct Memory {
     bytes_max: usize,
+    evicts_keys: bool,
     rules: Rules,
     /// Peers that are short of memory.
     peers: BTreeMap<Incarnation, PeerPressure>,
@@ -51,8 +52,8 @@ impl PeerPressure {
 }
 
 impl Memory {
-    pub(crate) const fn new(bytes_max: usize, rules: Rules) -> Self {
-        Self { bytes_max, rules, peers: BTreeMap::new() }
+    pub(crate) const fn new(bytes_max: usize, evicts_keys: bool, rules: Rules) -> Self {
+        Self { bytes_max, evicts_keys, rules, peers: BTreeMap::new() }
     }
 
     /// Memory pressure of this node.
@@ -104,7 +105,11 @@ impl Memory {
         now: Time,
     ) -> Tombstone {
         let tombstone = Tombstone { deadline: session.header.tombstone_deadline(now), reason };
-        let kept_until = if reason == EndReason::Evicted && session.header.user.is_none() {
+        // Otherwise a flood of keys with a late expiry would leave room for nothing but tombstones.
+        let is_flood =
+            self.evicts_keys && session.header.is_record() && self.has_many_tombstones(store);
+        let may_return = session.header.user.is_none() || is_flood;
+        let kept_until = if reason == EndReason::Evicted && may_return {
             now.plus(EVICTED_KEPT_MS)
         } else if let Some(expiry) = expires_at(session) {
             // Rule tombstone-until-expiry (T6).

@@ -55,6 +55,8 @@ pub struct Options {
     pub return_within_ms: u64,
     /// Limit for sessions and tombstones, in bytes. At the limit, this node creates no sessions.
     pub bytes_max: usize,
+    /// True if keys of the Redis port that have an expiry are evicted like anonymous sessions.
+    pub evicts_keys: bool,
     /// Limit for the sessions of one user; `None` for no limit.
     pub user_limit: Option<UserLimit>,
     /// True if the node reports [`Event::Session`](crate::Event::Session).
@@ -85,6 +87,7 @@ impl Options {
             required_ack: Ack::Local,
             return_within_ms: RETURN_WITHIN_MS,
             bytes_max: usize::MAX,
+            evicts_keys: false,
             user_limit: None,
             session_events: false,
             limits: SessionLimits::default(),

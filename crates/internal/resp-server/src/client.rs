@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use keyspace::Key;
 use resp::{
-    Command, CommandError, ConnectionCommand, Credentials, KeyCommand, Protocol, Reply, Request,
+    Command, CommandError, ConnectionCommand, Credentials, KeyCommand, KeyspaceCommand, Protocol,
+    Reply, Request,
 };
 
 use crate::limits::{COMMAND_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX};
@@ -187,6 +189,18 @@ impl Client {
         (!is_allowed).then_some(Refusal::OnlySubscriber)
     }
 
+    /// The error for a command that the configuration forbids.
+    fn prohibition(&self, command: &Command) -> Option<Refusal> {
+        let section = self.shared.replica.config().resp();
+        if !section.scripts && command.concerns_scripts() {
+            Some(Refusal::ScriptsForbidden)
+        } else if !section.flushdb && matches!(command, Command::Keyspace(KeyspaceCommand::Clear)) {
+            Some(Refusal::FlushForbidden)
+        } else {
+            None
+        }
+    }
+
     /// In RESP2, a client could not tell messages from replies.
     fn is_only_subscriber(&self) -> bool {
         self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty()
@@ -199,6 +213,11 @@ impl Client {
 
     fn begin(&mut self, Waiting { command, request, size }: Waiting) {
         let Self { database, protocol, .. } = *self;
+        if let Ok(command) = &command
+            && let Some(refusal) = self.prohibition(command)
+        {
+            return self.refuse(&refusal);
+        }
         let call = request.and_then(|request| {
             Some(Call { database, protocol, request, command: command.clone().ok()? })
         });
@@ -212,7 +231,7 @@ impl Client {
                 (None, execute::for_keyspace(self.shared.clone(), database, command))
             }
             Ok(Command::Connection(command)) => {
-                return match self.run(command) {
+                return match self.run(command, size) {
                     Ok(replies) => replies.iter().for_each(|reply| self.reply(reply)),
                     Err(refusal) => self.refuse(&refusal),
                 };
@@ -244,7 +263,7 @@ impl Client {
             && pipeline.reply_with(answer).is_some()
     }
 
-    fn run(&mut self, command: ConnectionCommand) -> Result<Vec<Reply>, Refusal> {
+    fn run(&mut self, command: ConnectionCommand, size: usize) -> Result<Vec<Reply>, Refusal> {
         let reply = match command {
             ConnectionCommand::Ping(text) if self.is_only_subscriber() => {
                 Reply::Array(vec![Reply::word("pong"), Reply::Bulk(text.unwrap_or_default())])
@@ -280,9 +299,19 @@ impl Client {
             }
             // Nothing lists the clients, and the events are always on.
             ConnectionCommand::SetClientInfo | ConnectionCommand::SetKeyspaceEvents => Reply::OK,
-            ConnectionCommand::Commands => Reply::Array(Vec::new()),
-            ConnectionCommand::Info(sections) => info::info(&self.shared, &sections),
-            ConnectionCommand::ConfigGet(patterns) => info::settings(&patterns),
+            // The port answers like a Redis that is set to record no slow commands.
+            ConnectionCommand::Commands | ConnectionCommand::SlowCommands => {
+                Reply::Array(Vec::new())
+            }
+            ConnectionCommand::SlowCommandCount => Reply::Integer(0),
+            ConnectionCommand::LatencyHistograms => Reply::Map(Vec::new()),
+            ConnectionCommand::Time => info::time(),
+            ConnectionCommand::Info(sections) => {
+                let work = info::info(self.shared.clone(), sections).boxed();
+                self.pipeline.submit(Job { name: None, size, protocol: self.protocol, work });
+                return Ok(Vec::new());
+            }
+            ConnectionCommand::ConfigGet(patterns) => info::settings(&self.shared, &patterns),
             ConnectionCommand::Multi if self.transaction.is_some() => {
                 return Err(Refusal::NestedMulti);
             }

@@ -16,7 +16,7 @@ use crate::budget::Share;
 use crate::limits::BUFFERED_BYTES_MAX;
 use crate::refusals::Refusal;
 use crate::server::Shared;
-use crate::sorted_sets;
+use crate::{scripts, sorted_sets};
 
 /// How many keys of one command are deleted at the same time. Each waits for the other nodes.
 const DELETES_AT_ONCE: usize = 64;
@@ -28,28 +28,34 @@ const PAGE_KEYS_MAX: usize = 1_000;
 const ELEMENT_BYTES: usize = size_of::<Reply>();
 
 type Work = BoxFuture<'static, Reply>;
-type Outcome = Result<Reply, Refusal>;
+pub(crate) type Outcome = Result<Reply, Refusal>;
 
 pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: KeyCommand) -> Work {
     async move {
         // Many commands that have waited for one name begin together.
         consume_budget().await;
-        let outcome = run_for_key(&shared, Key { database, name: &name }, command).await;
+        let key = Key { database, name: &name };
+        let outcome = run_for_key(&shared, &shared.keyspace, key, command).await;
         reply(&shared, outcome)
     }
     .boxed()
 }
 
 pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceCommand) -> Work {
-    async move { reply(&shared, run_for_keyspace(&shared, database, command).await) }.boxed()
+    async move { reply(&shared, run_for_keyspace(&shared, &shared.keyspace, database, command).await) }.boxed()
 }
 
 fn reply(shared: &Shared, outcome: Outcome) -> Reply {
     outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
 }
 
-async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outcome {
-    let keys = &shared.keyspace;
+/// `keys` is the keyspace of `shared`, or the handle of a script for it.
+pub(crate) async fn run_for_key(
+    shared: &Shared,
+    keys: &Keyspace,
+    key: Key<'_>,
+    command: KeyCommand,
+) -> Outcome {
     Ok(match command {
         KeyCommand::Get => keys.get(key).await?.into(),
         KeyCommand::Length => Reply::count(keys.get(key).await?.map_or(0, |value| value.len())),
@@ -67,7 +73,7 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
         KeyCommand::GetAndExpire(to) => keys.get_and_expire(key, set_expiry(to)).await?.into(),
         KeyCommand::GetAndDelete => keys.get_and_delete(key).await?.into(),
         KeyCommand::Append(value) => Reply::count(keys.append(key, &value).await?),
-        KeyCommand::Script(script) => Box::pin(crate::scripts::run(keys, key, script)).await?,
+        KeyCommand::Script(script) => scripts::run(shared, key.database, *script).await?,
 
         KeyCommand::Delete => keys.delete(key).await?.into(),
         KeyCommand::Exists => keys.kind(key).await?.is_some().into(),
@@ -132,12 +138,18 @@ async fn run_for_key(shared: &Shared, key: Key<'_>, command: KeyCommand) -> Outc
         KeyCommand::AddDecimal(field, amount) => {
             Box::pin(keys.add_decimal(key, field.as_deref(), &amount)).await?.into()
         }
-        KeyCommand::SortedSet(command) => Box::pin(sorted_sets::run(shared, key, command)).await?,
+        KeyCommand::SortedSet(command) => {
+            Box::pin(sorted_sets::run(shared, keys, key, command)).await?
+        }
     })
 }
 
-async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceCommand) -> Outcome {
-    let keys = &shared.keyspace;
+pub(crate) async fn run_for_keyspace(
+    shared: &Shared,
+    keys: &Keyspace,
+    database: u8,
+    command: KeyspaceCommand,
+) -> Outcome {
     Ok(match command {
         KeyspaceCommand::Get(names) => {
             let mut values = Elements::new(shared);
@@ -178,22 +190,38 @@ async fn run_for_keyspace(shared: &Shared, database: u8, command: KeyspaceComman
             }
             Reply::count(count)
         }
-        KeyspaceCommand::Clear => {
-            let mut pages = Pages::new(keys, database);
-            while let Some(names) = pages.next().await? {
-                delete_all(keys, database, names.into_iter().map(Bytes::from).collect()).await?;
+        KeyspaceCommand::Clear => clear(keys, database).await?,
+        KeyspaceCommand::Script(script) => scripts::run(shared, database, *script).await?,
+        KeyspaceCommand::ScriptLoad(text) => Box::pin(scripts::load(shared, text)).await?,
+        KeyspaceCommand::ScriptExists(digests) => {
+            let mut known = Vec::new();
+            for digest in digests {
+                consume_budget().await;
+                known.push(shared.scripts.texts.find(keys, &digest).await?.is_some().into());
             }
-            Reply::OK
+            Reply::Array(known)
         }
-        KeyspaceCommand::ScriptLoad(digest) => digest.into_bytes().into(),
-        KeyspaceCommand::ScriptExists(known) => {
-            Reply::Array(known.into_iter().map(Reply::from).collect())
+        KeyspaceCommand::ScriptFlush => {
+            shared.scripts.texts.clear(keys).await?;
+            Reply::OK
         }
         KeyspaceCommand::Publish(channel, payload) => {
             keys.publish(&channel, &payload)?;
             Reply::count(shared.subscribers.count(&channel))
         }
     })
+}
+
+async fn clear(keys: &Keyspace, database: u8) -> Outcome {
+    tracing::warn!(
+        "a client of the Redis port deletes all keys of database {database} with FLUSHDB, which \
+         signs out the users whose sessions are there; resp.flushdb = false forbids that"
+    );
+    let mut pages = Pages::new(keys, database);
+    while let Some(names) = pages.next().await? {
+        delete_all(keys, database, names.into_iter().map(Bytes::from).collect()).await?;
+    }
+    Ok(Reply::OK)
 }
 
 /// Tries every name even after a failure, because each may be a logout.
@@ -310,7 +338,7 @@ pub(crate) fn slices(strings: &[Bytes]) -> Vec<&[u8]> {
     strings.iter().map(AsRef::as_ref).collect()
 }
 
-pub(crate) fn pairs_of(pairs: &[(Bytes, Bytes)]) -> Vec<(&[u8], &[u8])> {
+fn pairs_of(pairs: &[(Bytes, Bytes)]) -> Vec<(&[u8], &[u8])> {
     pairs.iter().map(|(field, value)| (&field[..], &value[..])).collect()
 }
 
@@ -345,7 +373,7 @@ pub(crate) const fn condition(condition: resp::Condition) -> Condition {
     }
 }
 
-pub(crate) const fn set_expiry(option: SetExpiry) -> Expiry {
+const fn set_expiry(option: SetExpiry) -> Expiry {
     match option {
         SetExpiry::Remove => Expiry::Never,
         SetExpiry::Keep => Expiry::Keep,

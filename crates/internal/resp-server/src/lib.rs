@@ -11,9 +11,9 @@
 //! pipeline       runs commands for different names at once, and keeps the replies in order
 //! execute        commands for keys → calls of the keyspace → replies
 //! migration      passes commands to a Redis instead, and moves the keys from and to it
-//! scripts        what the known Lua scripts do
+//! scripts        runs Lua scripts
 //! subscriptions  channels and patterns
-//! info           the replies of HELLO, INFO and CONFIG GET
+//! info           the replies of HELLO, INFO, TIME and CONFIG GET
 //! budget         the limit for all buffers together
 //! metrics        counters for Prometheus
 //! refusals       each error: its reply, and its remedy for the log and the status

@@ -35,3 +35,33 @@ pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long running commands may take when the node stops. They end by themselves earlier, unless
 /// their client does not read.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Most scripts that run at once. Each has a thread, also while it waits for other nodes.
+pub(crate) const SCRIPTS_AT_ONCE_MAX: usize = 32;
+
+/// The stack of such a thread. Lua nests 200 calls of its library, with up to 10 KiB each.
+pub(crate) const SCRIPT_STACK_BYTES: usize = 8 << 20;
+
+/// Most instructions of one script. Locks and rate limiters need less than a thousand.
+pub(crate) const SCRIPT_INSTRUCTIONS_MAX: u32 = 5_000_000;
+
+/// How long a script may run, not counting its waits for replies. It stops scripts whose few
+/// instructions work on large strings.
+pub(crate) const SCRIPT_COMPUTE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Most commands of one script. Each write waits for the other nodes, and so do the next scripts.
+pub(crate) const SCRIPT_COMMANDS_MAX: usize = 1_000;
+
+/// The memory of one script: room for a few copies of the largest string.
+pub(crate) const SCRIPT_MEMORY_BYTES_MAX: usize = 8 << 20;
+
+/// A Lua state that is larger after a script is replaced, so that the next script has its memory.
+pub(crate) const IDLE_LUA_BYTES_MAX: usize = 512 << 10;
+
+/// Most scripts in the cache of a node. An application has a few dozen, unless it generates them.
+pub(crate) const CACHED_SCRIPTS_MAX: usize = 1_000;
+
+/// The size of their texts together.
+pub(crate) const CACHED_SCRIPTS_BYTES_MAX: usize = 4 << 20;
+
+const _: () = assert!(resp::SCRIPT_BYTES_MAX < CACHED_SCRIPTS_BYTES_MAX);

@@ -5,6 +5,7 @@ use replica::keyspace::PortRisk;
 use resp::CommandError;
 
 use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use crate::scripts::ScriptError;
 
 /// Why the port does not run a command. `Display` gives the reply. Clients match its beginning.
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +14,8 @@ pub(crate) enum Refusal {
     Command(#[from] CommandError),
     #[error("{code} {0}", code = code_of(.0))]
     Keyspace(#[from] KeyspaceError),
+    #[error(transparent)]
+    Script(#[from] ScriptError),
 
     #[error("NOAUTH Authentication required.")]
     NotAuthenticated,
@@ -55,6 +58,14 @@ pub(crate) enum Refusal {
     )]
     BuffersFull,
 
+    #[error(
+        "ERR scripts are turned off, and most locks and rate limiters need them; see resp.scripts"
+    )]
+    ScriptsForbidden,
+    #[error(
+        "ERR FLUSHDB is forbidden by resp.flushdb; delete single keys, or give the cache a Redis of its own"
+    )]
+    FlushForbidden,
     #[error("ERR FLUSHDB is refused until the keys have moved; use DEL")]
     FlushDuringMove,
     /// The Redis of a move does not answer, or this node does not know who has the keys.
@@ -121,6 +132,7 @@ impl Refusal {
     /// True if a node or the Redis did not answer.
     pub(crate) const fn is_unavailable(&self) -> bool {
         matches!(self, Self::Upstream(..) | Self::WrongSide(_))
+            || matches!(self, Self::Script(ScriptError::Busy | ScriptError::Interrupted))
             || matches!(self, Self::Keyspace(error) if Effect::of(error).is_some())
     }
 
@@ -129,6 +141,9 @@ impl Refusal {
         let reply = if let Self::Upstream(effect, _) = self {
             // The reason may quote Redis, and Redis may quote an argument.
             format!("{} the Redis of the move does not answer", effect.code())
+        } else if let Self::Script(ScriptError::Failed(_)) = self {
+            // The message of Lua may quote the script or an argument.
+            "ERR Error running script".to_owned()
         } else {
             self.to_string()
         };
@@ -146,6 +161,7 @@ impl Refusal {
         match self {
             Self::Command(error) => advice_for_command(error),
             Self::Keyspace(error) => advice_for_key(error),
+            Self::Script(error) => advice_for_script(error),
             Self::NotAuthenticated | Self::HelloWithoutPassword => {
                 Remedy("give the client the password in resp.password_file")
             }
@@ -163,6 +179,8 @@ impl Refusal {
             | Self::ReplyTooLarge
             | Self::BuffersFull
             | Self::WrongSide(_)
+            | Self::ScriptsForbidden
+            | Self::FlushForbidden
             | Self::FlushDuringMove => Reply,
         }
     }
@@ -172,22 +190,32 @@ const fn advice_for_command(error: &CommandError) -> Advice {
     use Advice::{Remedy, Unreported};
     match error {
         // `of_unknown_command` words these, because their texts may contain a word of the client.
-        CommandError::UnknownCommand(_)
-        | CommandError::UnknownSubcommand(..)
-        | CommandError::UnknownScript(_)
-        | CommandError::UnknownScriptHash => Unreported,
+        CommandError::UnknownCommand(_) | CommandError::UnknownSubcommand(..) => Unreported,
         CommandError::MaintenanceNotifications => Unreported,
         CommandError::Arity(_)
         | CommandError::MissingValue(_)
         | CommandError::NotAnInteger
         | CommandError::NotAFloat
         | CommandError::ExpireTime(_)
+        | CommandError::KeyCount
         | CommandError::Cursor => CORRECT_THE_CALL,
         CommandError::Syntax => Remedy("check the options; the port has those of Redis 7.0"),
-        CommandError::Unsupported(_) => Remedy(USE_REDIS),
+        CommandError::Unsupported(_) | CommandError::ScriptTooLong => Remedy(USE_REDIS),
         CommandError::Database => Remedy("choose a database from 0 to 15"),
         CommandError::ProtocolVersion => Remedy("set the client to RESP2 or RESP3"),
         CommandError::NameTooLong => Remedy("shorten the prefix of the keys"),
+    }
+}
+
+const fn advice_for_script(error: &ScriptError) -> Advice {
+    use Advice::{Remedy, Unreported};
+    match error {
+        // Clients expect this, and send the text.
+        ScriptError::Unknown => Unreported,
+        ScriptError::Failed(_) => Remedy("the reply to the client has the message of Lua"),
+        ScriptError::Limit(_) | ScriptError::ForbiddenCommand => Remedy(USE_REDIS),
+        ScriptError::Busy => Remedy("if this lasts, see `/health`, or send fewer scripts"),
+        ScriptError::Interrupted => Remedy("if this lasts, see `/health`"),
     }
 }
 
@@ -262,10 +290,6 @@ pub(crate) fn redis_command(name: &str) -> Option<&'static str> {
 pub(crate) fn of_unknown_command(label: &str) -> Option<String> {
     match label {
         _ if PROBES.contains(&label) => None,
-        "eval" | "evalsha" => Some(format!(
-            "a Lua script that it does not know ({label}): it runs only those of common stores and \
-             locks; {USE_REDIS}"
-        )),
         _ => Some(format!(
             "a command that it does not have ({label}): it serves sessions and what guards them; \
              give caches and queues a Redis of their own"
@@ -294,6 +318,8 @@ mod tests {
     #[test]
     fn a_report_has_no_word_of_a_client_or_of_the_redis() {
         assert_eq!(Refusal::from(CommandError::UnknownCommand("secret".into())).report(), None);
+        let failure = Refusal::from(ScriptError::Failed("secret".into()));
+        assert!(!format!("{:?}", failure.report().unwrap()).contains("secret"));
         let refusal = Refusal::Upstream(Effect::Write, "secret".into());
         assert_eq!(refusal.to_string(), "TRYAGAIN secret");
         assert!(!format!("{:?}", refusal.report().unwrap()).contains("secret"));

@@ -16,10 +16,12 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 
 use crate::budget::Budget;
+use crate::info::KeyCounts;
 use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
 use crate::migration::{self, Agreement, Migration, Side, Upstream};
+use crate::scripts::Scripts;
 use crate::subscriptions::Subscribers;
 use crate::{connection, system};
 
@@ -48,9 +50,11 @@ pub(crate) struct Shared {
     pub(crate) password: Option<Password>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) subscribers: Subscribers,
+    pub(crate) scripts: Scripts,
+    pub(crate) key_counts: KeyCounts,
     pub(crate) metrics: Metrics,
     pub(crate) started: Instant,
-    connections_max: usize,
+    pub(crate) connections_max: usize,
 }
 
 impl Shared {
@@ -99,6 +103,8 @@ impl Server {
             password: password.map(Password::new),
             budget: Budget::new(section.buffers_bytes_max),
             subscribers: Subscribers::default(),
+            scripts: Scripts::default(),
+            key_counts: KeyCounts::default(),
             metrics: Metrics::new(replica),
             started: Instant::now(),
             connections_max: possible_connections(section.connections_max),

@@ -3,13 +3,18 @@
 use std::ops::Range;
 
 use keyspace::{Key, Result, ScoreIf};
+use replica::keyspace::Keyspace;
 use resp::{Reply, Score, Selection, SortedSetCommand};
 
 use crate::execute::{condition, slices};
 use crate::server::Shared;
 
-pub(crate) async fn run(shared: &Shared, key: Key<'_>, command: SortedSetCommand) -> Result<Reply> {
-    let keys = &shared.keyspace;
+pub(crate) async fn run(
+    shared: &Shared,
+    keys: &Keyspace,
+    key: Key<'_>,
+    command: SortedSetCommand,
+) -> Result<Reply> {
     Ok(match command {
         SortedSetCommand::Add(..) if shared.discarded.matches(key.name) => Reply::Integer(0),
         SortedSetCommand::Add(scores, options) => {

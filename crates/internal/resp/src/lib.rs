@@ -18,7 +18,7 @@ pub use command::{
     Command, CommandError, Condition, ConnectionCommand, Credentials, DATABASES, ExpireIf, Expiry,
     KeyCommand, KeyspaceCommand, NAME_BYTES_MAX, Scan, SetExpiry, TimeUnit, Topic,
 };
-pub use command::{LockStep, ReplyStyle, Script};
+pub use command::{SCRIPT_BYTES_MAX, Script, script_digest};
 pub use command::{Score, ScoreOptions, ScoreRange, Selection, SortedSetCommand};
 pub use pattern::Pattern;
 pub use reply::{Protocol, Reply};

@@ -21,6 +21,8 @@ pub enum Protocol {
 pub enum Reply {
     /// A word such as `OK`.
     Status(&'static str),
+    /// The same with a text that a script or a Redis has chosen.
+    StatusText(String),
     /// A code such as `ERR`, then the message.
     Error(Cow<'static, str>),
     /// A number.
@@ -72,6 +74,7 @@ impl Reply {
         let is_resp3 = protocol == Protocol::Resp3;
         match self {
             Self::Status(word) => write_line(b'+', word, output),
+            Self::StatusText(text) => write_line(b'+', text, output),
             Self::Error(text) => write_line(b'-', text, output),
             Self::Integer(number) => {
                 output.extend_from_slice(if *number < 0 { b":-" } else { b":" });

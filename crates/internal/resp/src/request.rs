@@ -27,6 +27,13 @@ pub struct Request {
 }
 
 impl Request {
+    /// A request that has not come over a connection; `None` without the name of a command.
+    #[must_use]
+    pub fn new(arguments: Vec<Bytes>) -> Option<Self> {
+        let size = arguments.iter().map(|it| it.len() + ARGUMENT_OVERHEAD_BYTES).sum();
+        (!arguments.is_empty()).then_some(Self { arguments, size })
+    }
+
     /// The name of the command, then its arguments.
     #[must_use]
     pub fn arguments(&self) -> &[Bytes] {

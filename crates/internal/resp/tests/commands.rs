@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use resp::{
     Command, CommandError, Condition, Expiry, KeyCommand, KeyspaceCommand, NAME_BYTES_MAX,
-    Protocol, Reply, RequestParser, SetExpiry,
+    Protocol, Reply, RequestParser, SCRIPT_BYTES_MAX, SetExpiry,
 };
 
 fn parse_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Command, CommandError> {
@@ -72,7 +72,9 @@ fn mistakes_get_the_errors_of_redis() {
         ("SCAN 0 COUNT 0", "ERR syntax error"),
         ("SELECT 16", "ERR DB index is out of range"),
         ("HELLO 4", "NOPROTO unsupported protocol version"),
-        ("EVALSHA 00 0", "NOSCRIPT No matching script. Please use EVAL."),
+        ("EVAL text 2 k", "ERR Number of keys can't be negative or greater than number of args"),
+        ("EVAL text -1", "ERR Number of keys can't be negative or greater than number of args"),
+        ("SCRIPT FLUSH now", "ERR syntax error"),
     ] {
         assert_eq!(error(line), expected, "{line}");
     }
@@ -98,26 +100,16 @@ fn a_name_has_a_limit() {
 }
 
 #[test]
-fn an_unknown_script_is_named_by_its_digest() {
+fn a_script_is_named_by_its_digest_and_has_a_limit() {
     // The digest of "abc" is a test vector of FIPS 180.
-    let unknown = CommandError::UnknownScript("a9993e364706816aba3e25717850c26c9cd0d89d".into());
-    for line in ["EVAL abc 0", "SCRIPT LOAD abc"] {
-        assert!(parse(line) == Err(unknown.clone()), "{line}");
+    for line in ["EVAL abc 2 a b c", "EVALSHA A9993E364706816ABA3E25717850C26C9CD0D89D 2 a b c"] {
+        let command = parse(line).unwrap();
+        let script = command.script().unwrap();
+        assert_eq!(script.digest, "a9993e364706816aba3e25717850c26c9cd0d89d");
+        assert!(script.keys == ["a", "b"] && script.arguments == ["c"], "{line}");
     }
-}
-
-#[test]
-fn a_known_script_refuses_arguments_that_its_library_would_not_send() {
-    const OBTAIN: &str = "EVALSHA EB0C00D98F6F33B4262419A509002884540F30BE";
-    for (arguments, expected) in [
-        ("1 lock token 5 1000", ""),
-        ("2 a b token 5 1000", "ERR Unsupported option: this port has no scripts for several keys"),
-        ("1 lock token 5", "ERR wrong number of arguments"),
-        ("1 lock token 0 1000", "ERR value is not an integer or out of range"),
-        ("1 lock token 6 1000", "ERR value is not an integer or out of range"),
-        ("1 lock token 5 0", "ERR invalid expire time"),
-    ] {
-        let text = error(&format!("{OBTAIN} {arguments}"));
-        assert!(text.starts_with(expected) && text.is_empty() == expected.is_empty(), "{text}");
-    }
+    let text = "-".repeat(SCRIPT_BYTES_MAX);
+    assert!(parse(&format!("SCRIPT LOAD {text}")).is_ok());
+    assert!(parse(&format!("SCRIPT LOAD {text}-")) == Err(CommandError::ScriptTooLong));
+    assert!(parse(&format!("EVAL {text}- 0")) == Err(CommandError::ScriptTooLong));
 }

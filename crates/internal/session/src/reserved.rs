@@ -1,7 +1,7 @@
 //! The attribute names with a meaning for the library. They are stored and sent, so none may change.
 
-/// Every name here begins with this. Such attributes are not listed, never enter the overflow, and
-/// are not inherited by the next session, except for the label.
+/// Every name here but [`RECORD_IDENTITY`] begins with this. Such attributes are not listed, never
+/// enter the overflow, and are not inherited by the next session, except for the label.
 pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
@@ -60,6 +60,13 @@ pub const REFRESH_REPEATS: &str = "replica.refresh-repeats";
 /// Its first eight bytes, big-endian, are the time from which the record and all its earlier states
 /// are ignored.
 pub const EXPIRES_AT: &str = "replica.expires-at";
+
+/// One byte for the purpose of the record, then the name of its key.
+pub const RECORD_IDENTITY: &str = "k";
+
+/// The first byte of [`RECORD_IDENTITY`] in a record that keeps a deleted key from returning. Such a
+/// record is never evicted.
+pub const DELETION_MARKER: u8 = b'x';
 
 /// The [`NAMESPACE`] of the keys that the port keeps for itself, such as the phase of a move. They
 /// are never evicted.

@@ -136,6 +136,9 @@ impl Config {
             "resp.connections_max" => resp.connections_max.to_string(),
             "resp.buffers_bytes_max" => size(resp.buffers_bytes_max),
             "resp.key_bytes_max" => size(resp.key_bytes_max),
+            "resp.maxmemory_policy" => text(resp.maxmemory_policy),
+            "resp.scripts" => resp.scripts.to_string(),
+            "resp.flushdb" => resp.flushdb.to_string(),
             _ => return None,
         })
     }

@@ -68,7 +68,7 @@ pub use persistence::{PersistenceSection, WithoutAllLogs};
 #[doc(hidden)]
 pub use replication::copies;
 #[doc(hidden)]
-pub use resp::{RespAddress, RespSection};
+pub use resp::{MaxmemoryPolicy, RespAddress, RespSection};
 #[doc(hidden)]
 pub use resp_redis::RespRedis;
 pub use secret::generate_secret;

@@ -6,6 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::Deserialize;
+
 use super::check::Checker;
 use super::error::{ConfigError, Fault};
 use super::resp_redis::{self, RespRedis};
@@ -59,6 +61,41 @@ pub struct RespSection {
     pub buffers_bytes_max: usize,
     /// Size of a string, of a hash, or of one member of a set.
     pub key_bytes_max: usize,
+    /// What happens to keys when memory runs short.
+    pub maxmemory_policy: MaxmemoryPolicy,
+    /// False: the commands for Lua scripts are refused.
+    pub scripts: bool,
+    /// False: `FLUSHDB` is refused.
+    pub flushdb: bool,
+}
+
+impl RespSection {
+    /// True if keys with an expiry make room for new ones.
+    #[must_use]
+    pub fn evicts_keys(&self) -> bool {
+        self.maxmemory_policy == MaxmemoryPolicy::VolatileLru
+    }
+}
+
+/// `resp.maxmemory_policy`, with the names that Redis has for it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum MaxmemoryPolicy {
+    /// Writes that need more memory are refused.
+    Noeviction,
+    /// Keys with an expiry are evicted, the least recently used first.
+    VolatileLru,
+}
+
+impl fmt::Display for MaxmemoryPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Noeviction => "noeviction",
+            Self::VolatileLru => "volatile-lru",
+        })
+    }
 }
 
 /// Where the Redis port listens. Only this machine can reach it.
@@ -98,6 +135,11 @@ pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
             .size("resp.buffers_bytes_max", 32 << 20..=2 << 30)
             .unwrap_or(256 << 20),
         key_bytes_max: checker.size("resp.key_bytes_max", KEY_BYTES).unwrap_or(KEY_BYTES_DEFAULT),
+        maxmemory_policy: checker
+            .get("resp.maxmemory_policy")
+            .unwrap_or(MaxmemoryPolicy::Noeviction),
+        scripts: checker.get("resp.scripts").unwrap_or(true),
+        flushdb: checker.get("resp.flushdb").unwrap_or(true),
     }
 }
 

@@ -71,6 +71,7 @@ impl Config {
             settings.push(("resp.final", format!("{:?}", resp.final_names)));
             settings.push(("resp.discard", format!("{:?}", resp.discard)));
             settings.push(("resp.key_bytes_max", resp.key_bytes_max.to_string()));
+            settings.push(("resp.maxmemory_policy", resp.maxmemory_policy.to_string()));
         }
         settings.into_iter().map(|(key, value)| (key.to_owned(), printable(value))).collect()
     }

@@ -114,6 +114,7 @@ impl Host for Replica {
         Settings {
             wait_max: config.resp().wait_max,
             key_bytes_max: config.resp().key_bytes_max,
+            evicts_keys: config.resp().evicts_keys(),
             frame_bytes_max: config.limits().frame_bytes_max,
             ack_required: config.replication().ack_required,
             session_limits: config.session().limits,

@@ -9,7 +9,7 @@ use crate::limits::{
     EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX, SURPLUS_EVICTIONS_MAX, SURPLUS_SEARCH_MAX,
 };
 use crate::rules::Rule;
-use crate::store::{BudgetSpent, EvictionClass, LastUse};
+use crate::store::{BudgetSpent, EvictionClass, LastUse, is_exempt};
 
 impl Node {
     /// Evicts some sessions, if need be of signed-in users, unless this shard has room for new ones.
@@ -28,6 +28,7 @@ impl Node {
 
     /// Evicts anonymous sessions, the least recently used first, while an owner has less than a
     /// tenth of its memory left. Owners that evict at the same time choose the same sessions.
+    /// With `evicts_keys`, keys with an expiry count as anonymous sessions.
     /// Sessions of signed-in users stay; at the memory limit, no session is created.
     // Rule memory-pressure (M1).
     pub(super) fn tick_evict(&mut self, now: Time) {
@@ -56,9 +57,8 @@ impl Node {
             let Some(LastUse { key, .. }) = next else { break };
             if self.evicts_from(key.slot(), now) {
                 // Repair would bring back a copy that was only deleted.
-                self.end_session(key, EndReason::Evicted, now);
+                self.evict_whole(key, now);
                 self.memory.note_eviction(&self.cluster, key, now);
-                self.counters.evicted += 1;
                 evicted += 1;
                 queue.extend(self.least_recent_anonymous(key.slot(), &mut budget)?);
             }
@@ -68,18 +68,21 @@ impl Node {
 
     /// A new owner evicts too: it could not hold all sessions until it is authoritative.
     fn evict_of_all_classes(&mut self, now: Time) -> Result<(), BudgetSpent> {
+        let evicts_keys = self.options.evicts_keys;
         let mut budget = SURPLUS_SEARCH_MAX;
         let mut queue = BTreeSet::new();
         for slot in Vec::from_iter(self.store.slots_in_use()) {
-            queue.extend(self.store.least_recent(slot, &mut budget)?);
+            queue.extend(self.store.least_recent(slot, evicts_keys, &mut budget)?);
         }
         for _ in 0..SURPLUS_EVICTIONS_MAX {
             let Some(LastUse { class, key, .. }) = queue.pop_first() else { break };
             if class == EvictionClass::Exempt || !self.memory.has_surplus(&self.store) {
                 break;
             }
+            let signed_in_before = self.store.signed_in();
             self.evict_whole(key, now);
-            queue.extend(self.store.least_recent(key.slot(), &mut budget)?);
+            self.counters.evicted_signed_in += (signed_in_before - self.store.signed_in()) as u64;
+            queue.extend(self.store.least_recent(key.slot(), evicts_keys, &mut budget)?);
         }
         Ok(())
     }
@@ -91,15 +94,14 @@ impl Node {
         if session.header.is_record()
             && let Some(name) = session.user_key()
         {
-            keys.extend(self.store.sessions_of(name).map(|(record, _)| record));
+            let records = self.store.sessions_of(name).filter(|(_, it)| !is_exempt(it));
+            keys.extend(records.map(|(record, _)| record));
         }
         let sessions_before = self.store.sessions();
-        let signed_in_before = self.store.signed_in();
         for key in keys {
             self.end_session(key, EndReason::Evicted, now);
         }
         self.counters.evicted += (sessions_before - self.store.sessions()) as u64;
-        self.counters.evicted_signed_in += (signed_in_before - self.store.signed_in()) as u64;
     }
 
     fn least_recent_anonymous(
@@ -107,7 +109,7 @@ impl Node {
         slot: Slot,
         budget: &mut usize,
     ) -> Result<Option<LastUse>, BudgetSpent> {
-        let first = self.store.least_recent(slot, budget)?;
+        let first = self.store.least_recent(slot, self.options.evicts_keys, budget)?;
         Ok(first.filter(|first| first.class == EvictionClass::Anonymous))
     }
 

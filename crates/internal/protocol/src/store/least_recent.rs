@@ -3,7 +3,10 @@
 //! An index of all sessions would cost memory, and time in every write. Instead, a search of the
 //! slot keeps a few candidates, and the next search follows when they are gone or used again.
 
-use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, REFRESH_TOKEN, STARTED_BY};
+use session::reserved::{
+    DELETION_MARKER, EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, RECORD_IDENTITY, REFRESH_TOKEN,
+    STARTED_BY,
+};
 use session::{Session, SessionKey, Slot, Time};
 
 use super::Store;
@@ -23,29 +26,44 @@ const RELATED_SESSIONS_MAX: usize = 64;
 /// All sessions of an earlier class are evicted before any of a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum EvictionClass {
+    /// With `evicts_keys`, also keys with an expiry.
     Anonymous,
-    /// Also refresh tokens, and keys with an expiry.
+    /// Also refresh tokens, and otherwise keys with an expiry.
     SignedIn,
     /// Such a key is seldom a session, and often an index of sessions.
     KeyWithoutExpiry,
-    /// The state of the Redis port, which is never evicted.
+    /// The state of the Redis port and its markers of deleted keys, which are never evicted.
     Exempt,
 }
 
 impl EvictionClass {
-    fn of(session: &Session) -> Self {
+    fn of(session: &Session, evicts_keys: bool) -> Self {
         if session.header.user.is_none() {
             Self::Anonymous
         } else if !session.header.is_record() {
             Self::SignedIn
-        } else if session.attributes.register(NAMESPACE) == Some(PORT_NAMESPACE.as_bytes()) {
+        } else if is_exempt(session) {
             Self::Exempt
-        } else if session.attributes.register(EXPIRES_AT).is_some() {
-            Self::SignedIn
-        } else {
+        } else if !has_expiry(session) {
             Self::KeyWithoutExpiry
+        } else if evicts_keys {
+            Self::Anonymous
+        } else {
+            Self::SignedIn
         }
     }
+}
+
+/// True for a record of the class [`EvictionClass::Exempt`].
+pub(crate) fn is_exempt(record: &Session) -> bool {
+    let identity = record.attributes.register(RECORD_IDENTITY).unwrap_or_default();
+    record.attributes.register(NAMESPACE) == Some(PORT_NAMESPACE.as_bytes())
+        || identity.first() == Some(&DELETION_MARKER)
+}
+
+/// The register ends with the present expiry, which is the largest time after `PERSIST`.
+fn has_expiry(record: &Session) -> bool {
+    record.attributes.register(EXPIRES_AT).is_some_and(|it| !it.ends_with(&u64::MAX.to_be_bytes()))
 }
 
 /// The place of a session in the order of evictions. That of an anonymous session never goes back.
@@ -60,8 +78,12 @@ pub(crate) struct LastUse {
 impl LastUse {
     /// A refresh token ends with the sessions that it started, and a record with the other records
     /// of its key. So their uses in `slot` count too.
-    pub(super) fn of(key: SessionKey, session: &Session, slot: &SortedList<Entry>) -> Self {
-        let class = EvictionClass::of(session);
+    fn of(
+        key: SessionKey,
+        session: &Session,
+        class: EvictionClass,
+        slot: &SortedList<Entry>,
+    ) -> Self {
         let mut time = used_at(session);
         let is_record = session.header.is_record();
         if is_record || session.attributes.register(REFRESH_TOKEN).is_some() {
@@ -95,12 +117,26 @@ pub(super) struct Candidates {
     /// Invariant: no listed use is later, and no session that is not listed has an earlier one.
     /// `None` if all are listed.
     first_unlisted: Option<LastUse>,
+    evicts_keys: bool,
 }
 
 impl Candidates {
-    const fn new(sessions: usize) -> Self {
+    const fn new(sessions: usize, evicts_keys: bool) -> Self {
         let listed_max = CANDIDATES_MIN + sessions / SESSIONS_PER_CANDIDATE;
-        Self { listed: Vec::new(), listed_max, first_unlisted: None }
+        Self { listed: Vec::new(), listed_max, first_unlisted: None, evicts_keys }
+    }
+
+    pub(super) fn class_of(&self, session: &Session) -> EvictionClass {
+        EvictionClass::of(session, self.evicts_keys)
+    }
+
+    pub(super) fn last_use(
+        &self,
+        key: SessionKey,
+        session: &Session,
+        slot: &SortedList<Entry>,
+    ) -> LastUse {
+        LastUse::of(key, session, self.class_of(session), slot)
     }
 
     /// Lists a session, if it is among the least recently used.
@@ -124,11 +160,12 @@ impl Store {
     }
 
     /// The session of the slot that is evicted first. A search takes the sessions that it
-    /// examines from `budget`.
+    /// examines from `budget`. `evicts_keys` must be the same in all calls.
     // Rule memory-pressure (M1).
     pub(crate) fn least_recent(
         &mut self,
         slot: Slot,
+        evicts_keys: bool,
         budget: &mut usize,
     ) -> Result<Option<LastUse>, BudgetSpent> {
         let Some(index) = self.index(slot) else { return Ok(None) };
@@ -136,7 +173,7 @@ impl Store {
         if let Some(candidates) = &mut slot.candidates {
             while let Some(&first) = candidates.listed.first() {
                 let entry = slot.sessions.get(first.key);
-                let used = entry.map(|it| LastUse::of(it.key, &it.session, &slot.sessions));
+                let used = entry.map(|it| candidates.last_use(it.key, &it.session, &slot.sessions));
                 if used == Some(first) {
                     return Ok(Some(first));
                 }
@@ -153,9 +190,10 @@ impl Store {
             return Err(BudgetSpent);
         }
         *budget = budget.saturating_sub(slot.sessions.len());
-        let candidates = slot.candidates.insert(Box::new(Candidates::new(slot.sessions.len())));
+        let candidates = Candidates::new(slot.sessions.len(), evicts_keys);
+        let candidates = slot.candidates.insert(Box::new(candidates));
         for entry in slot.sessions.iter() {
-            candidates.offer(LastUse::of(entry.key, &entry.session, &slot.sessions));
+            candidates.offer(candidates.last_use(entry.key, &entry.session, &slot.sessions));
         }
         Ok(candidates.listed.first().copied())
     }
@@ -184,7 +222,7 @@ mod tests {
         };
         let mut tick = || {
             let mut budget = EVICT_SEARCH_MAX;
-            [0, 1].map(|slot| store.least_recent(key(slot, 0).slot(), &mut budget))
+            [0, 1].map(|slot| store.least_recent(key(slot, 0).slot(), false, &mut budget))
         };
         assert_eq!(tick(), [first_of(0), Err(BudgetSpent)]);
         assert_eq!(tick(), [first_of(0), first_of(1)]);
@@ -206,7 +244,7 @@ mod tests {
                 let time = NOW.plus(ms);
                 if step == 0 {
                     let expected = uses.values().copied().min();
-                    prop_assert_eq!(store.least_recent(key.slot(), &mut 1), Ok(expected));
+                    prop_assert_eq!(store.least_recent(key.slot(), false, &mut 1), Ok(expected));
                     if let Some(LastUse { key, .. }) = expected {
                         let body = DeltaBody::End(session(1, NOW).end(EndReason::Evicted));
                         store.apply(Delta { key, body }, now);

@@ -23,7 +23,7 @@ pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
 use least_recent::Candidates;
-pub(crate) use least_recent::{BudgetSpent, EvictionClass, LastUse};
+pub(crate) use least_recent::{BudgetSpent, EvictionClass, LastUse, is_exempt};
 use sorted_list::SortedList;
 pub use state_ref::StateRef;
 use tombstones::{TOMBSTONE_BYTES, Tombstones};
@@ -342,12 +342,20 @@ impl Store {
         };
         let old = hash(&entry.session);
         let bytes = memory_of(&entry.session);
+        let class = slot.candidates.as_ref().map(|it| it.class_of(&entry.session));
         entry.session.merge_unchecked(change);
         debug_assert!(entry.session.last_access >= change.last_access, "a merge is a join");
         let change = old.toggle(hash(&entry.session));
         slot.digest = slot.digest.toggle(change);
         self.root = self.root.toggle(change);
         self.bytes = self.bytes + memory_of(&entry.session) - bytes;
+        // Stores write a hash first, and its expiry next.
+        if let Some(candidates) = &mut slot.candidates
+            && let Some(entry) = slot.sessions.get(key)
+            && Some(candidates.class_of(&entry.session)) < class
+        {
+            candidates.offer(candidates.last_use(key, &entry.session, &slot.sessions));
+        }
         self.journal.iter_mut().for_each(|journal| journal.note(key));
     }
 
@@ -365,7 +373,7 @@ impl Store {
             slot.editions.insert(key, edition);
         }
         if let Some(candidates) = &mut slot.candidates {
-            candidates.offer(LastUse::of(key, &session, &slot.sessions));
+            candidates.offer(candidates.last_use(key, &session, &slot.sessions));
         }
         slot.sessions.insert(Entry { key, session, due });
         self.toggle(index, key, hash);

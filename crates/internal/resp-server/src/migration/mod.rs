@@ -65,7 +65,7 @@ pub(crate) use agreement::{Agreement, guard, watch_other_ports};
 pub(crate) use control::Control;
 pub use control::{Move, request_move};
 pub(crate) use participant::participate;
-pub(crate) use proxy::{Call, route};
+pub(crate) use proxy::{Call, changes, route};
 pub use upstream::Upstream;
 use usage::Usage;
 
@@ -208,6 +208,13 @@ impl Migration {
     async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
         let mut changes = self.state.subscribe();
         while !condition(self) && changes.changed().await.is_ok() {}
+    }
+
+    /// Notes the keys of a command that has run in the cluster, if they are moving back.
+    pub(crate) fn note_local_changes(&self, changes: Vec<Vec<u8>>) {
+        if self.state().is_moving && self.side() == Side::Cluster {
+            self.note_changes(changes);
+        }
     }
 
     fn note_changes(&self, changes: impl IntoIterator<Item = Vec<u8>>) {

@@ -18,9 +18,6 @@ use super::{Migration, Side, scripts};
 use crate::refusals::{Effect, Refusal};
 use crate::server::Shared;
 
-/// The status replies of the commands that the port has, besides `OK`.
-const STATUS_WORDS: [&str; 7] = ["none", "string", "hash", "set", "zset", "list", "stream"];
-
 /// A command for keys, as the client has sent it and as it was understood.
 pub(crate) struct Call {
     pub(crate) database: u8,
@@ -75,10 +72,13 @@ async fn run(
         ));
     }
     let reply = local.await;
-    if migration.state().is_moving && migration.side() == Side::Cluster {
-        migration.note_changes(call.changes());
-    }
+    migration.note_local_changes(changes(call.database, &call.command));
     Ok(reply)
+}
+
+/// The keys that a command may change, as a move notes them. One too many only costs a copy.
+pub(crate) fn changes(database: u8, command: &Command) -> Vec<Vec<u8>> {
+    command.changed_names().into_iter().map(|name| scripts::change(database, name)).collect()
 }
 
 /// `None` if the cluster must answer: it has the keys now, or the name is final and deleted.
@@ -107,9 +107,9 @@ async fn run_in_redis(
     if is_sealed().await {
         return Ok(None);
     }
-    let reply = forward(migration, call, call.to_redis()).await?;
+    let reply = forward(migration, call, command_for_redis(shared, call).await).await?;
     if let Some(key) = guarded
-        && !call.changed_names().is_empty()
+        && !call.command.changed_names().is_empty()
         && is_sealed().await
     {
         // The write may have arrived just after the deletion.
@@ -123,6 +123,27 @@ async fn run_in_redis(
         let _ = shared.keyspace.seal_if_final(key(old_name)).await;
     }
     Ok(reply)
+}
+
+/// Some clients load their scripts only at their start. So the cluster keeps each loaded script for
+/// the time after a move, and a Redis that may lack it gets its text.
+async fn command_for_redis(shared: &Shared, call: &Call) -> Cmd {
+    let texts = &shared.scripts.texts;
+    if let Command::Keyspace(KeyspaceCommand::ScriptLoad(text)) = &call.command {
+        texts.store(&shared.keyspace, text).await;
+    }
+    if let Some(script) = call.command.script()
+        && script.text.is_none()
+        && let Ok(Some(text)) = texts.find(&shared.keyspace, &script.digest).await
+    {
+        let mut command = redis::cmd("EVAL");
+        command.arg(&text[..]);
+        for argument in &call.request.arguments()[2..] {
+            command.arg(&argument[..]);
+        }
+        return command;
+    }
+    call.to_redis()
 }
 
 /// `None` if the keys had moved before the command. Its effect in Redis no longer matters then.
@@ -157,7 +178,9 @@ async fn send(migration: &Migration, call: &Call, command: Cmd) -> Result<(Value
         commands.add_command(scripts::note(&redis.prefix, &[]));
     }
     let position = commands.len();
-    commands.add_command(command).add_command(scripts::note(&redis.prefix, &call.changes()));
+    commands
+        .add_command(command)
+        .add_command(scripts::note(&redis.prefix, &changes(call.database, &call.command)));
     let mut replies = redis.send(call.database, call.protocol, &commands, ANSWER_TIMEOUT).await?;
     if replies.get(position).is_some_and(is_from_replica) {
         // This opens a new connection, which reaches the new primary.
@@ -176,7 +199,7 @@ async fn send(migration: &Migration, call: &Call, command: Cmd) -> Result<(Value
 /// A late write has left a key in Redis, which a move back must delete if its session has ended.
 async fn add_to_ledger(migration: &Migration, call: &Call, phase: u64) {
     let mut written = Ledger::default();
-    for name in call.changed_names() {
+    for name in call.command.changed_names() {
         written.insert(call.database, name);
     }
     if !written.is_empty() {
@@ -197,16 +220,16 @@ impl Call {
 
     /// The error if Redis may have run the command.
     fn unanswered(&self, reason: String) -> Refusal {
+        if self.command.script().is_some() {
+            let reason = format!("the script may or may not have run: {reason}");
+            return Refusal::Upstream(Effect::Addition, reason);
+        }
         if self.adds() {
             let reason = format!("the addition may or may not count: {reason}");
             return Refusal::Upstream(Effect::Addition, reason);
         }
-        let is_read = self.changed_names().is_empty();
+        let is_read = self.command.changed_names().is_empty();
         Refusal::Upstream(if is_read { Effect::Nothing } else { Effect::Write }, reason)
-    }
-
-    fn changes(&self) -> Vec<Vec<u8>> {
-        self.changed_names().into_iter().map(|name| scripts::change(self.database, name)).collect()
     }
 
     /// The names that the command reads or changes.
@@ -216,41 +239,15 @@ impl Call {
             Command::Keyspace(KeyspaceCommand::Get(names) | KeyspaceCommand::Exists(names)) => {
                 names.iter().collect()
             }
-            Command::Keyspace(_) | Command::Connection(_) => self.changed_names(),
+            Command::Keyspace(_) | Command::Connection(_) => self.command.changed_names(),
         }
     }
 
-    /// The names that the command may change. One too many only costs a copy.
-    fn changed_names(&self) -> Vec<&Bytes> {
-        use KeyCommand::{Exists, Get, HashGet, HashGetAll, HashGetMany, SetMembers, TimeToLive};
-        match &self.command {
-            Command::Key(
-                _,
-                Get | Exists | HashGet(_) | HashGetMany(_) | HashGetAll | SetMembers
-                | TimeToLive(_),
-            )
-            | Command::Connection(_) => Vec::new(),
-            Command::Key(name, _) => vec![name],
-            Command::Keyspace(command) => match command {
-                KeyspaceCommand::Delete(names) => names.iter().collect(),
-                KeyspaceCommand::Rename(name, target)
-                | KeyspaceCommand::RenameIfAbsent(name, target) => vec![name, target],
-                KeyspaceCommand::Get(_)
-                | KeyspaceCommand::Exists(_)
-                | KeyspaceCommand::Keys(_)
-                | KeyspaceCommand::Scan(_)
-                | KeyspaceCommand::Size
-                | KeyspaceCommand::Clear
-                | KeyspaceCommand::ScriptLoad(_)
-                | KeyspaceCommand::ScriptExists(_)
-                | KeyspaceCommand::Publish(..) => Vec::new(),
-            },
-        }
-    }
-
+    /// True for a command that must not run twice.
     fn adds(&self) -> bool {
         use KeyCommand::{AddDecimal, AddInteger};
         matches!(self.command, Command::Key(_, AddInteger(..) | AddDecimal(..)))
+            || self.command.script().is_some()
     }
 
     fn deleted_names(&self) -> &[Bytes] {
@@ -283,10 +280,7 @@ fn reply(value: Value) -> Reply {
         Value::Int(number) => Reply::Integer(number),
         Value::Double(number) => Reply::Score(Score(number)),
         Value::BulkString(bytes) => bytes.into(),
-        Value::SimpleString(text) => match STATUS_WORDS.into_iter().find(|word| *word == text) {
-            Some(word) => Reply::Status(word),
-            None => text.into_bytes().into(),
-        },
+        Value::SimpleString(text) => Reply::StatusText(text),
         Value::Array(values) => Reply::Array(list(values)),
         Value::Set(values) => Reply::Set(list(values)),
         Value::Map(pairs) => {
@@ -339,7 +333,8 @@ mod tests {
                 stream.write_all(reply.as_bytes()).await.unwrap();
             }
         };
-        let bytes = redis::cmd(name).arg("key").get_packed_command();
+        let arguments: &[&str] = if name == "EVALSHA" { &["digest", "1", "key"] } else { &["key"] };
+        let bytes = redis::cmd(name).arg(arguments).get_packed_command();
         let request = RequestParser::default().parse(&mut &bytes[..], 1 << 20).unwrap().unwrap();
         let command = Command::parse(request.clone()).unwrap();
         let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
@@ -355,5 +350,12 @@ mod tests {
         assert!(forward_with_late_reply("INCR", [1, 1]).await == Ok(None));
         assert!(forward_with_late_reply("INCR", [0, 1]).await.is_err());
         assert!(forward_with_late_reply("DEL", [0, 0]).await == Ok(None));
+    }
+
+    #[tokio::test]
+    async fn a_script_runs_again_in_the_cluster_only_if_the_move_has_not_copied_it() {
+        assert!(forward_with_late_reply("EVALSHA", [0, 0]).await == Ok(Some(Reply::Integer(7))));
+        assert!(forward_with_late_reply("EVALSHA", [1, 1]).await == Ok(None));
+        assert!(forward_with_late_reply("EVALSHA", [0, 1]).await.is_err());
     }
 }

@@ -101,6 +101,12 @@ impl Arguments {
         self.optional().ok_or(CommandError::Syntax)
     }
 
+    /// Takes `SYNC` or `ASYNC`, which make no difference here, as the last argument.
+    pub(super) fn skip_flush_option(&mut self) -> Result<(), CommandError> {
+        let is_known = self.option().is_none_or(|it| matches!(it.as_bytes(), b"sync" | b"async"));
+        if is_known && self.len() == 0 { Ok(()) } else { Err(CommandError::Syntax) }
+    }
+
     /// Fails if arguments are left.
     pub(super) fn finish(&self) -> Result<(), CommandError> {
         if self.len() == 0 { Ok(()) } else { Err(self.wrong_number()) }

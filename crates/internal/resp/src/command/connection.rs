@@ -24,6 +24,9 @@ pub(super) fn parser(command: &[u8]) -> Option<Parser> {
         b"command" => |it| it.optional_names().map(|_| Connection(Commands)),
         b"info" => |it| Ok(Connection(Info(it.optional_names()?))),
         b"config" => config,
+        b"time" => |_| Ok(Connection(ConnectionCommand::Time)),
+        b"slowlog" => slowlog,
+        b"latency" => latency,
         b"multi" => |_| Ok(Connection(Multi)),
         b"exec" => |_| Ok(Connection(Exec)),
         b"discard" => |_| Ok(Connection(Discard)),
@@ -101,5 +104,29 @@ fn config(arguments: &mut Arguments) -> Parsed {
             ConnectionCommand::SetKeyspaceEvents
         }
         _ => return Err(CommandError::UnknownSubcommand("config", subcommand.printable())),
+    }))
+}
+
+fn slowlog(arguments: &mut Arguments) -> Parsed {
+    let subcommand = arguments.subcommand()?;
+    Ok(Command::Connection(match subcommand.as_bytes() {
+        b"get" => {
+            let _count = arguments.optional();
+            ConnectionCommand::SlowCommands
+        }
+        b"len" => ConnectionCommand::SlowCommandCount,
+        _ => return Err(CommandError::UnknownSubcommand("slowlog", subcommand.printable())),
+    }))
+}
+
+fn latency(arguments: &mut Arguments) -> Parsed {
+    let subcommand = arguments.subcommand()?;
+    Ok(Command::Connection(match subcommand.as_bytes() {
+        b"latest" => ConnectionCommand::SlowCommands,
+        b"histogram" => {
+            let _commands = arguments.optional_names()?;
+            ConnectionCommand::LatencyHistograms
+        }
+        _ => return Err(CommandError::UnknownSubcommand("latency", subcommand.printable())),
     }))
 }

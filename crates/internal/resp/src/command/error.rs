@@ -1,6 +1,6 @@
 //! Why a request is not a valid command, in the words of Redis where it has some.
 
-use super::NAME_BYTES_MAX;
+use super::{NAME_BYTES_MAX, SCRIPT_BYTES_MAX};
 
 /// `Display` gives the text of the reply. Clients match its beginning.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -11,12 +11,12 @@ pub enum CommandError {
     /// The command, and the subcommand in the form of [`UnknownCommand`](Self::UnknownCommand).
     #[error("ERR unknown subcommand '{1}' of '{0}'")]
     UnknownSubcommand(&'static str, String),
-    /// The SHA-1 of an unknown script in `EVAL` or `SCRIPT LOAD`.
-    #[error("ERR unknown script {0}; this port has no Lua, only the scripts of common locks")]
-    UnknownScript(String),
-    /// `EVALSHA` with an unknown script. Symfony compares the whole text.
-    #[error("NOSCRIPT No matching script. Please use EVAL.")]
-    UnknownScriptHash,
+    /// The text of a script exceeds [`SCRIPT_BYTES_MAX`].
+    #[error("ERR a script is longer than {SCRIPT_BYTES_MAX} bytes")]
+    ScriptTooLong,
+    /// The number of keys of a script does not fit its arguments.
+    #[error("ERR Number of keys can't be negative or greater than number of args")]
+    KeyCount,
     /// The command has too few or too many arguments.
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(String),
@@ -69,10 +69,10 @@ impl CommandError {
         match self {
             Self::UnknownCommand(name) => Some(name),
             Self::UnknownSubcommand(command, _) => Some(command),
-            Self::UnknownScript(_) => Some("eval"),
-            Self::UnknownScriptHash => Some("evalsha"),
             Self::Arity(_)
             | Self::MissingValue(_)
+            | Self::ScriptTooLong
+            | Self::KeyCount
             | Self::Syntax
             | Self::Unsupported(_)
             | Self::MaintenanceNotifications

@@ -270,9 +270,6 @@ fn scan(arguments: &mut Arguments) -> Parsed {
 }
 
 fn clear(arguments: &mut Arguments) -> Parsed {
-    let is_known = arguments.option().is_none_or(|it| matches!(it.as_bytes(), b"sync" | b"async"));
-    if !is_known || arguments.len() > 0 {
-        return Err(CommandError::Syntax);
-    }
+    arguments.skip_flush_option()?;
     Ok(Command::Keyspace(KeyspaceCommand::Clear))
 }

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod connection;
+mod effects;
 mod error;
 mod keys;
 mod scripts;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use crate::{Pattern, Protocol, Request};
 use arguments::Arguments;
 pub use error::CommandError;
-pub use scripts::{LockStep, ReplyStyle, Script};
+pub use scripts::{SCRIPT_BYTES_MAX, Script, script_digest};
 pub use sorted_sets::{Score, ScoreOptions, ScoreRange, Selection, SortedSetCommand};
 
 /// Longest name of a key, channel or client, and longest pattern. Session stores need about 100
@@ -53,8 +54,8 @@ pub enum KeyCommand {
     SetIfAbsent(Bytes),
     /// `APPEND`
     Append(Bytes),
-    /// `EVAL` or `EVALSHA` with a known script.
-    Script(Script),
+    /// `EVAL` or `EVALSHA` with one key.
+    Script(Box<Script>),
     /// `DEL` or `UNLINK` with one name.
     Delete,
     /// `EXISTS` with one name.
@@ -130,10 +131,14 @@ pub enum KeyspaceCommand {
     Clear,
     /// `PUBLISH`: the channel and the message.
     Publish(Bytes, Bytes),
-    /// `SCRIPT LOAD`, with the digest of a known script. A Redis that has the keys needs it.
-    ScriptLoad(String),
-    /// `SCRIPT EXISTS`: whether each script is known.
-    ScriptExists(Vec<bool>),
+    /// `EVAL` or `EVALSHA` with several keys or none.
+    Script(Box<Script>),
+    /// `SCRIPT LOAD`, with the text.
+    ScriptLoad(Bytes),
+    /// `SCRIPT EXISTS`, with the digests.
+    ScriptExists(Vec<String>),
+    /// `SCRIPT FLUSH`
+    ScriptFlush,
 }
 
 /// A command that needs no keys.
@@ -170,6 +175,14 @@ pub enum ConnectionCommand {
     SetClientInfo,
     /// `COMMAND`, with which `redis-cli` asks for hints.
     Commands,
+    /// `TIME`
+    Time,
+    /// `SLOWLOG GET` and `LATENCY LATEST`, with which monitors ask for slow commands.
+    SlowCommands,
+    /// `SLOWLOG LEN`
+    SlowCommandCount,
+    /// `LATENCY HISTOGRAM`
+    LatencyHistograms,
     /// `INFO`, with the names of sections.
     Info(Vec<Bytes>),
     /// `CONFIG GET`, with patterns.

@@ -50,12 +50,12 @@ fn an_unknown_command_is_named_and_counted() {
             &[("LPUSH jobs 1", "-ERR unknown command 'lpush'"), (&invented, &refusal)],
         );
     }
-    expect(&mut client, &[("EVAL return 0", "-ERR unknown script"), ("PING", "PONG")]);
-    for (label, count) in [("lpush", 100), ("other", 100), ("eval", 1)] {
+    expect(&mut client, &[("SCRIPT KILL", "-ERR unknown subcommand"), ("PING", "PONG")]);
+    for (label, count) in [("lpush", 100), ("other", 100), ("script", 1)] {
         let name = format!("replica_resp_unknown_commands_total{{command=\"{label}\"}}");
         assert_eq!(node.metric(&name), count);
     }
-    node.process.wait_for_error("(eval)").unwrap();
+    node.process.wait_for_error("(script)").unwrap();
     assert_eq!(node.process.errors().matches("(lpush)").count(), 1);
 }
 

@@ -10,15 +10,13 @@ use test_support::redis::Redis;
 use test_support::resp::{Reply, RespClient, Text};
 
 use super::support::{
-    MODES, UNLOCK_DIGEST, cluster_commands, start_all, wait_until_connected,
-    writes_missing_an_owner,
+    MODES, UNLOCK, cluster_commands, start_all, wait_until_connected, writes_missing_an_owner,
 };
 
 const COMMANDS: u64 = 1_200;
 
-/// Redis runs this where the port gets [`UNLOCK_DIGEST`].
-const UNLOCK: &str = "local is_own = ARGV[1] == redis.call('GET', KEYS[1])
-    return is_own and redis.call('DEL', KEYS[1]) or 0";
+/// One in four commands runs inside this script.
+const FORWARD: &[u8] = b"return redis.call(unpack(ARGV))";
 
 /// Each kind of value is mostly under two of these names.
 const NAMES: [&[u8]; 10] = [
@@ -233,18 +231,19 @@ fn three_nodes_answer_like_redis() {
         let (mut history, mut missed) = (Vec::new(), 0);
         for _ in 0..variable("RESP_COMMANDS").unwrap_or(COMMANDS) {
             let (node, connection) = (commands.rng.usize(..3), commands.rng.usize(..7) / 3);
-            let mut command = commands.draw();
+            let command = commands.draw();
             if command[0] == b"DBSIZE" {
                 // Redis counts an expired key until something has looked at it.
                 redis[connection].call([&b"EXISTS"[..]].into_iter().chain(NAMES)).unwrap();
             }
-            let expected = normal(&command[0], redis[connection].call(&command).unwrap());
-            if command[0] == b"EVAL" {
-                command.splice(..2, ["EVALSHA".into(), UNLOCK_DIGEST.into()]);
+            let mut sent = command.clone();
+            if commands.rng.u8(..4) == 0 && command.len() > 1 {
+                sent.splice(..0, [b"EVAL".into(), FORWARD.into(), b"1".into(), command[1].clone()]);
             }
-            let got = normal(&command[0], clients[node][connection].call(&command).unwrap());
+            let expected = normal(&command[0], redis[connection].call(&sent).unwrap());
+            let got = normal(&command[0], clients[node][connection].call(&sent).unwrap());
             let shown: Vec<Text> =
-                command.iter().map(|it| Text(it[..it.len().min(20)].into())).collect();
+                sent.iter().map(|it| Text(it[..it.len().min(20)].into())).collect();
             history.push(format!("node {node}, connection {connection}: {shown:?} {expected:?}"));
             if got == expected || is_same_time(&command[0], &expected, &got) {
                 continue;

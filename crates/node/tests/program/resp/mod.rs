@@ -6,10 +6,15 @@ mod differential;
 #[cfg(target_os = "linux")]
 mod fairness;
 mod lifecycle;
+mod limiters;
 mod limits;
+mod memory;
+mod monitors;
 mod moving;
+mod old_locks;
 mod operators;
 mod races;
+mod sandbox;
 mod scripts;
 mod spring;
 mod stores;

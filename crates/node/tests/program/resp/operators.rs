@@ -135,7 +135,10 @@ fn each_kind_of_refusal_is_logged_once_and_shows_in_the_status() {
     let refusals = [
         (["LPUSH secret 1", "lpush a b"], "(lpush): it serves sessions"),
         (["secret1", "secret2"], "(other)"),
-        (["EVAL secret 0", "SCRIPT LOAD secret2"], "a Lua script that it does not know"),
+        (
+            ["EVAL secret 0", "SCRIPT LOAD secret2"],
+            "the reply to the client has the message of Lua",
+        ),
         (["HGET secret a", "SCARD secret"], "give each store a prefix"),
         (["SELECT 16", "SELECT 99"], "choose a database from 0 to 15"),
         (["AUTH secret", "AUTH secret"], "remove the password from the client"),
@@ -167,4 +170,24 @@ fn info_reports_the_memory_of_the_keys() {
     };
     assert!((100_000..200_000).contains(&field("used_memory:")), "{info}");
     assert_eq!(field("maxmemory:"), 64 << 20);
+}
+
+#[test]
+fn flushdb_is_logged_and_can_be_forbidden() {
+    let node = Node::alone(&[]);
+    let lines = [("SELECT 3", "OK"), ("SET a 1", "OK"), ("FLUSHDB", "OK"), ("GET a", "nil")];
+    expect(&mut node.client(), &lines);
+    node.process.wait_for_error("deletes all keys of database 3 with FLUSHDB").unwrap();
+
+    let node = Node::alone(&[("REPLICA__RESP__FLUSHDB", "false")]);
+    expect(
+        &mut node.client(),
+        &[
+            ("SET a 1", "OK"),
+            ("FLUSHDB ASYNC", "-ERR FLUSHDB is forbidden by resp.flushdb"),
+            ("EVAL redis.call('FLUSHDB') 0", "-ERR This Redis command is not allowed"),
+            ("GET a", "1"),
+        ],
+    );
+    node.process.wait_for_error("forbidden by resp.flushdb").unwrap();
 }

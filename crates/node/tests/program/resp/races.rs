@@ -162,8 +162,8 @@ fn commands_that_race_end_as_if_one_had_been_first() {
     }
 }
 
-/// The commands of Laravel's `RateLimiter` for a failed login; false if it is throttled. Its script
-/// for `add` acts as `SET NX`.
+/// The commands of Laravel's `RateLimiter` for a failed login; false if it is throttled. `SET NX`
+/// stands for its script for `add`.
 fn attempt_login(client: &mut RespClient) -> bool {
     let mut run = |command: &str| client.run(command).unwrap().to_string();
     if run("GET login").parse().is_ok_and(|count: u32| count >= 5) && run("GET timer") != "nil" {

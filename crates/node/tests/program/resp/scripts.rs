@@ -1,210 +1,168 @@
-//! The known Lua scripts, called by their digests. `cargo x applications` sends the real texts.
+//! What Lua scripts can do. `sandbox` has what they cannot, and `limiters` has them on several nodes.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
+use test_support::redis::Redis;
 use test_support::resp::{Reply, RespClient};
-use test_support::wait::{IsOver, in_background, wait_until};
+use test_support::wait::{wait_for, wait_until};
 
-use super::support::{MODES, Node, cluster_commands, expect, start_all, writes_missing_an_owner};
+use super::support::{MODES, Node, UNLOCK, cluster_commands, eval, expect, load, start_all};
 
-const SYMFONY_WRITE: &str = "6fdee501a3714553b74c0d67687b921b90b05d18";
-const SYMFONY_READ: &str = "b5745b5be27d9033eb5d3eb254df2faf502b88df";
-const SYMFONY_RENEW: &str = "63be12a3515941092212f15c08327d60916de9fa";
-const SYMFONY_CHECK: &str = "3b6bdbbe16f821f49177b16c7707f331f015a779";
-const SYMFONY_RELEASE: &str = "a70f7f5087a0cb2c2c9ca50d1f64e234c2628f0c";
+/// Scripts with their replies, for the keys `a` and `b` and the arguments `7` and `x`. An error need
+/// only begin like this.
+const EXAMPLES: &[(&str, &str)] = &[
+    ("return {KEYS[1], KEYS[2], ARGV[1], #ARGV}", "[a b 7 2]"),
+    ("return {1, 2.9, -2.9, true, false, {'x'}, nil, 'unseen'}", "[1 2 -2 1 nil [x]]"),
+    ("return", "nil"),
+    ("return redis.status_reply('FINE')", "FINE"),
+    ("return redis.error_reply('MINE no luck')", "-MINE no luck"),
+    ("return redis.call('GET', 'absent') == false", "1"),
+    ("return redis.call('SET', KEYS[1], ARGV[1] * 1e12)", "OK"),
+    (
+        "return {redis.call('GET', KEYS[1]), redis.call('TYPE', KEYS[1]).ok}",
+        "[7000000000000 string]",
+    ),
+    ("redis.call('SET', KEYS[1], 0.1) return redis.call('GET', KEYS[1])", "0.10000000000000001"),
+    (
+        "redis.call('ZADD', KEYS[2], 1.5, 'm') return redis.call('ZRANGE', KEYS[2], 0, 0, 'WITHSCORES')",
+        "[m 1.5]",
+    ),
+    ("redis.call('HSET', 'h', 'f', 'v') return redis.call('HGETALL', 'h')", "[f v]"),
+    ("return redis.call('MGET', KEYS[1], 'absent')[2] == false", "1"),
+    ("redis.call('HGET', KEYS[1], 'f') return 1", "-WRONGTYPE"),
+    ("return redis.pcall('HGET', KEYS[1], 'f').err:sub(1, 9)", "WRONGTYPE"),
+    ("return select(2, pcall(redis.call, 'HGET', KEYS[1], 'f')):sub(1, 9)", "WRONGTYPE"),
+    ("return {xpcall(function() error('x', 0) end, string.upper)}", "[nil X]"),
+    ("return redis.call('GET', {})", "-ERR"),
+    ("return redis.call()", "-ERR"),
+    ("return redis.call('MULTI')", "-ERR This Redis command is not allowed from script"),
+    ("return redis.call('EVAL', 'return 1', 0)", "-ERR This Redis command is not allowed"),
+    ("error('on purpose')", "-ERR"),
+    ("return (", "-ERR"),
+    ("undeclared = 1", "-ERR"),
+    ("return undeclared", "-ERR"),
+    ("redis.log(redis.LOG_DEBUG, 'x') return redis.replicate_commands()", "1"),
+    ("return redis.sha1hex('abc')", "a9993e364706816aba3e25717850c26c9cd0d89d"),
+    ("return redis.call('TIME')[1] + 0 > 1.7e9", "1"),
+    ("return {('12:ab'):match('^(%d+):(%a+)$')}", "[12 ab]"),
+    ("return {('a.b'):find('.', 1, true), ('a.b'):gsub('%.', '-')}", "[2 a-b 1]"),
+    (
+        "local t = {} for word in ('c,a,b'):gmatch('[^,]+') do table.insert(t, word) end \
+         table.sort(t) table.insert(t, 1, table.remove(t)) return {('-'):rep(2), unpack(t, 1, 2)}",
+        "[-- c a]",
+    ),
+    // No key expires during a script.
+    (
+        "local function now() local time = redis.call('TIME') return time[1] * 1e3 + time[2] / 1e3 end \
+         redis.call('SET', 'brief', 1, 'PX', 1) local began = now() \
+         while now() < began + 5 do for _ = 1, 4000 do end end \
+         return redis.call('INCR', 'brief')",
+        "2",
+    ),
+];
 
-/// Runs scripts for the key `k`.
-#[track_caller]
-fn expect_scripts(client: &mut RespClient, steps: &[(&str, &str, &str)]) {
-    for (digest, arguments, expected) in steps {
-        expect(client, &[(&format!("EVALSHA {digest} 1 k {arguments}"), expected)]);
+fn check_examples(client: &mut RespClient) {
+    for (script, expected) in EXAMPLES {
+        let reply = eval(client, script, "2 a b 7 x").to_string();
+        let is_that_error = expected.starts_with('-') && reply.starts_with(expected);
+        assert!(reply == *expected || is_that_error, "{script}: {reply:?}, not {expected:?}");
     }
 }
 
-/// Tests use multiples of 1,000 s.
-#[track_caller]
-fn expect_ttl(client: &mut RespClient, expected: i64) {
-    let ttl = client.run("TTL k").unwrap();
-    assert!(matches!(ttl, Reply::Integer(ttl) if (expected - 500..=expected).contains(&ttl)));
+#[test]
+fn scripts_convert_values_and_errors() {
+    let node = Node::alone(&[]);
+    check_examples(&mut node.client());
+    expect(&mut node.client(), &[("SELECT 1", "OK"), ("EVAL return(redis.call('DBSIZE')) 0", "0")]);
 }
 
 #[test]
-fn known_scripts_are_always_loaded() {
-    let exists = format!("SCRIPT EXISTS {SYMFONY_READ} {}", "0".repeat(40));
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn redis_gives_the_same_replies_to_these_scripts() {
+    check_examples(&mut Redis::start(&[]).unwrap().client().unwrap());
+}
+
+#[test]
+fn a_script_is_known_by_its_digest_after_its_first_use() {
+    const DIGEST: &str = "63143b6f8007b98c53ca2149822777b3566f9241";
+    let node = Node::alone(&[]);
+    let [call, exists] = [format!("EVALSHA {DIGEST} 0"), format!("SCRIPT EXISTS {DIGEST} other")];
+    let unknown = "-NOSCRIPT No matching script. Please use EVAL.";
     expect(
-        &mut Node::alone(&[]).client(),
-        &[
-            (&exists, "[1 0]"),
-            ("SCRIPT LOAD return", "-ERR unknown script"),
-            ("EVALSHA c481d49b4a48e48a9eeacd5d51655b5fcbb19925 1 probe", "1"),
-        ],
-    );
-}
-
-#[test]
-fn laravel_adds_once_and_only_the_owner_changes_its_lock() {
-    const ADD: &str = "a08c9c69b7c07ae2485190873b90d128a23e502d";
-    const REFRESH: &str = "d5f94f1848f0c54fff99d99dbc4d54184a157c02";
-    const RELEASE: &str = "647c65a442733a1aa440f99908d249d13b4d6c4a";
-    let node = Node::alone(&[]);
-    let client = &mut node.client();
-    expect_scripts(client, &[(ADD, "ada 1000", "OK"), (ADD, "bob 9000", "nil")]);
-    expect_scripts(client, &[(REFRESH, "bob 9000", "0"), (RELEASE, "bob", "0")]);
-    expect_ttl(client, 1_000);
-    expect_scripts(client, &[(REFRESH, "ada 2000", "1")]);
-    expect_ttl(client, 2_000);
-    expect_scripts(client, &[(REFRESH, "ada 0", "1")]);
-    expect(client, &[("TTL k", "-1")]);
-    expect_scripts(client, &[(RELEASE, "ada", "1"), (RELEASE, "ada", "0")]);
-}
-
-#[test]
-fn oauth2_proxy_locks_with_both_generations_of_its_library() {
-    let old = [
-        "80a1b5f2cfccec3b7119ba7721d2127682b691a7",
-        "a7aba3bc5d6e99b3003da8b9d80a63b9f4092ecf",
-        "6484da7d58920897fdc22b7f9afd1a3d47524ea8",
-        "cf0e94b2e9ffc7e04395cf88f7583fc309985910",
-    ];
-    let new = [
-        "eb0c00d98f6f33b4262419a509002884540f30be",
-        "5a22d7e8431313862816d4416b5e46dd70fc340d",
-        "66e1084c2d842a7e8c271925aae90219fac4e129",
-        "9470c810040e272ee6c579d8d4331aaf6332a7b1",
-    ];
-    let node = Node::alone(&[]);
-    let client = &mut node.client();
-    for ([obtain, refresh, ttl, release], [yes, no, no_time]) in
-        [(old, ["1", "0", "-3"]), (new, ["OK", "nil", "nil"])]
-    {
-        expect_scripts(client, &[(obtain, "ada1 3 1000000", "OK"), (obtain, "bob1 3 9", "nil")]);
-        expect_scripts(client, &[(refresh, "bob1 9", no), (ttl, "bob1", no_time)]);
-        expect_scripts(client, &[(release, "bob1", no)]);
-        expect_ttl(client, 1_000);
-        // The same token with other metadata.
-        expect_scripts(client, &[(obtain, "ada2 3 2000000", "OK")]);
-        expect_ttl(client, 2_000);
-        expect_scripts(client, &[(refresh, "ada2 3000000", yes)]);
-        let left = client.call(["EVALSHA", ttl, "1", "k", "ada2"]).unwrap();
-        assert!(matches!(left, Reply::Integer(2_500_000..=3_000_000)), "{left}");
-        expect_scripts(client, &[(release, "ada2", yes), (refresh, "ada2 1000", no)]);
-    }
-}
-
-#[test]
-fn redis_py_extends_only_its_own_lock() {
-    const EXTEND: &str = "f335028e570b0f7f958d558097d9857b8dd9b09b";
-    const REACQUIRE: &str = "86adac77e1e4eac7090cbbe12386ad98a2b4124c";
-    let node = Node::alone(&[]);
-    let client = &mut node.client();
-    expect(client, &[("SET k ada", "OK")]);
-    expect_scripts(client, &[(EXTEND, "ada 1000 0", "0"), (REACQUIRE, "ada 1000000", "1")]);
-    expect_scripts(client, &[(EXTEND, "bob 1 1", "0"), (EXTEND, "ada 2000000 0", "1")]);
-    expect_ttl(client, 3_000);
-    expect_scripts(client, &[(EXTEND, "ada 2000000 1", "1"), (REACQUIRE, "ada 0", "1")]);
-    expect_ttl(client, 2_000);
-}
-
-#[test]
-fn asp_net_stores_a_session_with_its_expiry() {
-    const SET: &str = "3915ee22fda531a1d5661f2523d0443fd35ff0a4";
-    let node = Node::alone(&[]);
-    let client = &mut node.client();
-    expect_scripts(client, &[(SET, "-1 -1 -1 guest", "1")]);
-    expect(client, &[("TTL k", "-1")]);
-    expect_scripts(client, &[(SET, "-1 12000000000 1000 ada", "1")]);
-    expect(client, &[("HMGET k absexp sldexp data", "[-1 12000000000 ada]")]);
-    expect_ttl(client, 1_000);
-}
-
-#[test]
-fn symfonys_lock_has_one_writer_or_many_readers() {
-    let node = Node::alone(&[]);
-    expect_scripts(
         &mut node.client(),
         &[
-            (SYMFONY_WRITE, "0.5 ada 300000", "1"),
-            (SYMFONY_WRITE, "0.5 ada 300000", "1"),
-            (SYMFONY_WRITE, "0.5 bob 300000", "nil"),
-            (SYMFONY_READ, "0.5 bob 300000", "nil"),
-            (SYMFONY_RENEW, "0.5 bob 300000", "nil"),
-            (SYMFONY_RELEASE, "bob", "nil"),
-            (SYMFONY_CHECK, "0.5 ada", "1"),
-            // The writer becomes one of two readers.
-            (SYMFONY_READ, "0.5 ada 300000", "1"),
-            (SYMFONY_READ, "0.5 bob 300000", "1"),
-            (SYMFONY_RENEW, "0.5 bob 600000", "1"),
-            (SYMFONY_WRITE, "0.5 bob 300000", "nil"),
-            (SYMFONY_RELEASE, "ada", "1"),
-            (SYMFONY_CHECK, "0.5 ada", "nil"),
-            // The last reader becomes the writer.
-            (SYMFONY_WRITE, "0.5 bob 300000", "1"),
-            (SYMFONY_READ, "0.5 ada 300000", "nil"),
-            (SYMFONY_RELEASE, "bob", "1"),
-            (SYMFONY_CHECK, "0.5 bob", "nil"),
-            (SYMFONY_WRITE, "0.5 ada 300000", "1"),
+            (&call, unknown),
+            ("EVAL return 0", "nil"),
+            (&call, "nil"),
+            ("SCRIPT LOAD return", DIGEST),
+            (&exists, "[1 0]"),
+            ("SCRIPT FLUSH", "OK"),
+            (&call, unknown),
         ],
     );
+    assert_eq!(node.metric("replica_resp_refusals_total"), 0);
+    expect(&mut node.client(), &[("SCRIPT LOAD return(", "-ERR Error running script")]);
+}
+
+/// So does a node that has restarted. Some clients load their scripts only once.
+#[test]
+fn a_node_knows_the_scripts_that_were_loaded_on_another() {
+    let nodes =
+        start_all(&mut cluster_commands(2, MODES[0], &[("REPLICA__RESP__KEY_BYTES_MAX", "16KiB")]));
+    let [mut first, mut second] = [0, 1].map(|node| nodes[node].client());
+    // Together they exceed what the cluster stores.
+    for number in 0..20 {
+        let digest = load(&mut first, &format!("return {number} -- {}", "x".repeat(2_000)));
+        let run = || second.run(&format!("EVALSHA {digest} 0")).unwrap() == Reply::Integer(number);
+        wait_until("the other node runs it", run).unwrap();
+    }
+    expect(&mut first, &[("DBSIZE", "0")]);
 }
 
 #[test]
-fn a_holder_of_symfonys_lock_expires_by_itself() {
+fn only_the_holder_of_a_lock_releases_it() {
     let node = Node::alone(&[]);
     let client = &mut node.client();
-    expect_scripts(client, &[(SYMFONY_READ, "0 long 900000", "1")]);
-    client.run(&format!("EVALSHA {SYMFONY_READ} 1 k 0 short 1")).unwrap();
-    let promote = format!("EVALSHA {SYMFONY_WRITE} 1 k 0 long 900000");
-    wait_until("one reader is left", || client.run(&promote).unwrap() != Reply::Null).unwrap();
-    let readers_ttl = client.run("TTL k:__readers__").unwrap();
-    assert!(matches!(readers_ttl, Reply::Integer(500..=960)), "{readers_ttl}");
-    expect_scripts(
-        client,
-        &[(SYMFONY_RENEW, "0 short 9", "nil"), (SYMFONY_RENEW, "0 long 1", "1")],
-    );
-    let take = format!("EVALSHA {SYMFONY_WRITE} 1 k 0 next 900000");
-    wait_until("the writer has expired", || client.run(&take).unwrap() != Reply::Null).unwrap();
+    expect(client, &[("SET lock ada NX PX 900000", "OK")]);
+    let replies =
+        ["bob", "ada", "ada"].map(|token| eval(client, UNLOCK, &format!("1 lock {token}")));
+    assert_eq!(replies, [0, 1, 0].map(Reply::Integer));
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
-fn a_writer_of_symfonys_lock_is_alone_across_nodes() {
-    /// What a writer adds to `holders`; a reader adds 1.
-    const WRITER: usize = 100;
-    const TURNS: usize = 10;
-    for mode in MODES {
-        let nodes = start_all(&mut cluster_commands(3, mode, &[]));
-        let holders = AtomicUsize::new(0);
-        let turns = [AtomicUsize::new(0), AtomicUsize::new(0)];
-        let contend = |visitor: usize, is_over: IsOver<'_>| {
-            let mut client = nodes[visitor % 3].client();
-            let mut overlaps = 0;
-            // A visitor changes its role only after a turn, or readers would starve the writers.
-            let mut count = visitor;
-            while !is_over() {
-                let (take, weight) = [(SYMFONY_WRITE, WRITER), (SYMFONY_READ, 1)][count % 2];
-                let token = format!("{visitor}-{count}");
-                if client.call(["EVALSHA", take, "1", "k", "0", &token, "900000"]).unwrap()
-                    == Reply::Null
-                {
-                    continue;
-                }
-                let others = holders.fetch_add(weight, Ordering::SeqCst);
-                overlaps += usize::from(others > 0 && others + weight > WRITER);
-                client.call(["EVALSHA", SYMFONY_RENEW, "1", "k", "0", &token, "900000"]).unwrap();
-                holders.fetch_sub(weight, Ordering::SeqCst);
-                client.call(["EVALSHA", SYMFONY_RELEASE, "1", "k", &token]).unwrap();
-                turns[count % 2].fetch_add(1, Ordering::Relaxed);
-                count += 1;
-            }
-            overlaps
+fn a_lock_that_changes_hands_during_its_release_stays() {
+    const SLOW_UNLOCK: &str = "redis.call('GET', KEYS[1])
+        redis.call('PUBLISH', 'checked', '')
+        for _ = 1, 900 do
+            if redis.call('EXISTS', KEYS[1] .. ':taken') == 1 then
+                return redis.call(unpack(ARGV))
+            end
+            for _ = 1, 4000 do end
+        end";
+    let node = Node::alone(&[]);
+    let [mut holder, mut next, mut listener] = [(); 3].map(|()| node.client());
+    expect(&mut listener, &[("SUBSCRIBE checked", "[subscribe checked 1]")]);
+    for change in [&["DEL", "lock"][..], &["PEXPIRE", "lock", "1"]] {
+        // The script answers null if it has given up before the lock changed hands.
+        let race = || {
+            expect(&mut next, &[("SET lock ada", "OK")]);
+            next.run("DEL lock:taken").unwrap();
+            holder.send(["EVAL", SLOW_UNLOCK, "1", "lock"].iter().chain(change)).unwrap();
+            listener.read().unwrap();
+            expect(
+                &mut next,
+                &[("DEL lock", "1"), ("SET lock bob NX", "OK"), ("SET lock:taken 1", "OK")],
+            );
+            Some(holder.read().unwrap()).filter(|reply| *reply != Reply::Null)
         };
-        // A node that was starved for 250 ms may serve old data, as documented.
-        let is_starved = || writes_missing_an_owner(&nodes) > 0;
-        let (overlaps, waited) = in_background(3, contend, || {
-            let has_turns = || turns.iter().all(|it| it.load(Ordering::Relaxed) >= TURNS);
-            wait_until("writers and readers had their turns", || has_turns() || is_starved())
-        });
-        assert!(waited.is_ok(), "{mode}: writers and readers had only {turns:?} turns");
-        assert!(overlaps == [0; 3] || is_starved(), "{mode}: {overlaps:?}");
+        assert_eq!(wait_for("the lock changes hands in time", race).unwrap(), Reply::Integer(0));
+        expect(&mut next, &[("GET lock", "bob"), ("TTL lock", "-1")]);
     }
+}
+
+#[test]
+fn a_setting_turns_scripts_off() {
+    let node = Node::alone(&[("REPLICA__RESP__SCRIPTS", "false")]);
+    for line in ["EVAL return 0", "EVAL return 1 k", "EVALSHA 00 0", "SCRIPT LOAD return"] {
+        expect(&mut node.client(), &[(line, "-ERR scripts are turned off")]);
+    }
+    node.process.wait_for_error("see resp.scripts").unwrap();
 }

@@ -8,15 +8,16 @@ use test_support::client::Client;
 use test_support::ports::free_udp_ports;
 use test_support::process::Process;
 use test_support::program::ready_field;
-use test_support::resp::RespClient;
+use test_support::resp::{Reply, RespClient};
 use test_support::wait::wait_until;
 
 use crate::support::{program, run_ok};
 
 pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
 
-/// The digest of a script that the port knows. It deletes a key that holds a token.
-pub const UNLOCK_DIGEST: &str = "b70c2384248f88e6b75b9f89241a180f856ad852";
+/// Deletes a key that holds a token, as the release of most locks does.
+pub const UNLOCK: &str = "local is_own = ARGV[1] == redis.call('GET', KEYS[1])
+    return is_own and redis.call('DEL', KEYS[1]) or 0";
 
 /// The health of a node that still has its setting after a move.
 pub const MOVED_IN: &str = "ok, but the keys have moved in; remove resp.move_from, or the Redis port \
@@ -130,4 +131,16 @@ pub fn expect<S: Read + Write>(client: &mut RespClient<S>, script: &[(&str, &str
         let is_that_error = expected.starts_with('-') && reply.starts_with(expected);
         assert!(reply == *expected || is_that_error, "{command}: {reply:?}, not {expected:?}");
     }
+}
+
+/// Runs a script. `arguments` are separated by spaces, and begin with the number of keys.
+pub fn eval(client: &mut RespClient, script: &str, arguments: &str) -> Reply {
+    client.call(["EVAL", script].into_iter().chain(arguments.split(' '))).unwrap()
+}
+
+/// Loads a script, and returns its digest.
+pub fn load(client: &mut RespClient, script: &str) -> String {
+    let digest = client.call(["SCRIPT", "LOAD", script]).unwrap();
+    assert!(!digest.is_error(""), "{digest}");
+    digest.to_string()
 }

@@ -5,7 +5,7 @@ use test_support::resp::Reply;
 use test_support::wait::wait_until;
 
 use super::{FORWARDING, MOVE_FROM, assert_has, expect_at, fail, fill, health, succeed};
-use crate::resp::support::{Node, UNLOCK_DIGEST, expect};
+use crate::resp::support::{Node, expect};
 
 #[test]
 #[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
@@ -17,11 +17,6 @@ fn until_the_move_both_sides_see_the_same_keys_and_messages() {
     expect(&mut old, &[("SET sess:1 ada", "OK"), ("SET sess:2 bob", "OK"), ("DEL sess:2", "1")]);
     expect(&mut new, &[("MGET sess:1 sess:2", "[ada nil]"), ("DEL sess:1", "1")]);
     expect(&mut old, &[("GET sess:1", "nil")]);
-    // The port knows this script, but Redis must run it. Symfony compares the error, and then loads
-    // its script.
-    let unlock = format!("EVALSHA {UNLOCK_DIGEST} 1 lock token");
-    expect(&mut new, &[(&unlock, "-NOSCRIPT No matching script. Please use EVAL.")]);
-    expect(&mut new, &[(&format!("SCRIPT EXISTS {UNLOCK_DIGEST}"), "[0]")]);
     expect(
         &mut new,
         &[

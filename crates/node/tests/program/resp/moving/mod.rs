@@ -5,6 +5,7 @@ mod back;
 mod forwarding;
 mod load;
 mod plan;
+mod scripts;
 mod settings;
 mod steps;
 

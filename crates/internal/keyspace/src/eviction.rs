@@ -1,0 +1,93 @@
+//! Tells the node which keys are in use, for `resp.maxmemory_policy`. It sees writes by itself.
+
+use session::Session;
+
+use crate::entry::Entry;
+use crate::writing::editing;
+use crate::{Host, Keyspace};
+
+impl<H: Host> Keyspace<H> {
+    /// True if a read of this record must be noted. That happens at most once a minute.
+    pub(crate) fn must_note_read(&self, record: &Session) -> bool {
+        self.0.settings.evicts_keys && record.needs_touch(self.now())
+    }
+
+    /// A commit without edits updates the last access. One record counts for its whole key.
+    pub(crate) fn note_read(&self, entry: &Entry) {
+        if let Some(record) = entry.live.first()
+            && self.must_note_read(&record.session)
+        {
+            self.host().commit_detached(editing(record, Vec::new()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use protocol::Node;
+
+    use crate::test_host::{Keyspace, TestHost};
+    use crate::{Condition, ExpireIf, Expiry, Key};
+
+    const BYTES_MAX: usize = 100_000;
+    const MONTH: Expiry = Expiry::InMs(31 * 24 * 3_600_000);
+
+    fn key(name: &str) -> Key<'_> {
+        Key { database: 0, name: name.as_bytes() }
+    }
+
+    /// A visitor who never returns. The node ticks once, a second later.
+    async fn crawl(host: &TestHost, keys: &Keyspace, number: usize) {
+        let name = format!("crawler:{number}");
+        // As Spring Session does it: the expiry follows the hash.
+        keys.hash_set(key(&name), &[(b"data", &[0; 300])]).await.unwrap();
+        keys.expire(key(&name), MONTH, ExpireIf::default()).await.unwrap();
+        host.advance_clock(Duration::from_secs(1));
+        host.with_node(Node::handle_tick);
+    }
+
+    /// Tests rule memory-pressure (M1).
+    #[tokio::test]
+    async fn only_unused_keys_with_an_expiry_are_evicted() {
+        let host = TestHost::evicting(BYTES_MAX);
+        let keys = Keyspace::start(&host, |name| name == b"logged-out").unwrap();
+        for name in ["idle", "reader", "persisted", "logged-out"] {
+            keys.set(key(name), b"ada", MONTH, Condition::Always).await.unwrap();
+        }
+        keys.set(key("lasting"), b"ada", Expiry::Never, Condition::Always).await.unwrap();
+        keys.expire(key("persisted"), Expiry::Never, ExpireIf::default()).await.unwrap();
+        keys.delete(key("logged-out")).await.unwrap();
+        for number in 0..400 {
+            crawl(&host, &keys, number).await;
+            if keys.get_local(key("reader"), |_| ()).is_none() {
+                keys.get(key("reader")).await.unwrap();
+            }
+        }
+        keys.set(key("logged-out"), b"slow request", MONTH, Condition::Always).await.unwrap();
+        for (name, exists) in [
+            ("idle", false),
+            ("crawler:0", false),
+            ("logged-out", false),
+            ("reader", true),
+            ("persisted", true),
+            ("lasting", true),
+            ("crawler:399", true),
+        ] {
+            assert_eq!(keys.kind(key(name)).await.unwrap().is_some(), exists, "{name}");
+        }
+        assert_eq!(host.with_node(|node, _| node.counters().evicted_signed_in), 0);
+    }
+
+    /// Tests rule keep-tombstones (T3).
+    #[tokio::test]
+    async fn tombstones_of_evicted_keys_leave_room_for_keys() {
+        let host = TestHost::evicting(BYTES_MAX / 4);
+        let keys = host.keyspace();
+        for number in 0..1_500 {
+            crawl(&host, &keys, number).await;
+        }
+        assert!(host.with_node(|node, _| node.store().tombstone_bytes()) < BYTES_MAX / 8);
+    }
+}

@@ -1,0 +1,233 @@
+//! Lets scripts with the same first key run one at a time in the whole cluster.
+//!
+//! The scripts of one node wait in a queue. The first of them takes a *lease* for the node: a record
+//! that is created as by `SET NX`, and that expires if the node crashes. The following scripts use the
+//! same lease, which saves their round trips, until it is time to let the other nodes in.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, Weak};
+use std::time::Duration;
+
+use protocol::{Ack, Commit, Lifecycle};
+use session::reserved::EXPIRES_AT;
+use session::{AttributeName, Edit, EndReason, SessionKey, VersionVector};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::limits::{
+    LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
+};
+use crate::record::Role;
+use crate::writing::{NewRecord, ending};
+use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+
+/// The right to run one script. Dropping it lets the next script run.
+pub struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>);
+
+/// The queues of this node that are in use, by the name of their lease.
+pub(crate) type Queues<H> = std::sync::Mutex<BTreeMap<String, Weak<Mutex<Queue<H>>>>>;
+
+/// What the waiting scripts of one key share. The last of them drops it, which ends the lease.
+pub(crate) struct Queue<H: Host> {
+    keys: Keyspace<H>,
+    lease_name: String,
+    lease: Option<Lease>,
+}
+
+struct Lease {
+    record: SessionKey,
+    version: VersionVector,
+    /// When its creation was confirmed.
+    taken: Instant,
+    /// How long its creation took. Other nodes need about as long to take the next lease.
+    creation_time: Duration,
+    /// When its expiry was last computed.
+    renewed: Instant,
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Waits until no other script in the cluster has the turn of this key, for at most
+    /// `resp.wait_max`. If memory is full, the turn excludes only the scripts of this node: a script
+    /// must still be able to release a lock.
+    pub async fn take_turn(&self, key: Key<'_>) -> Result<Turn<H>> {
+        let until = Instant::now() + self.0.settings.wait_max;
+        let queue = self.queue_of(format!("turn:{}", key.user().as_str()));
+        let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
+            return Err(KeyspaceError::NotReady);
+        };
+        if let Some(lease) = queue.lease.take_if(|it| it.taken.elapsed() >= LEASE_SHARED_FOR) {
+            self.end_lease(&lease);
+            sleep(lease.creation_time.min(LEASE_SHARED_FOR) + 2 * LEASE_POLL_MAX).await;
+        }
+        if queue.lease.is_none() {
+            queue.lease = self.wait_for_lease(&queue.lease_name, until).await?;
+        }
+        // The client may have given up and repeated the script, which would run twice.
+        if Instant::now() > until {
+            return Err(KeyspaceError::NotReady);
+        }
+        Ok(Turn(queue))
+    }
+
+    fn queue_of(&self, lease_name: String) -> Arc<Mutex<Queue<H>>> {
+        let mut queues = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(&lease_name).and_then(Weak::upgrade) {
+            return queue;
+        }
+        let queue = Queue { keys: self.clone(), lease_name: lease_name.clone(), lease: None };
+        let queue = Arc::new(Mutex::new(queue));
+        queues.insert(lease_name, Arc::downgrade(&queue));
+        queue
+    }
+
+    /// `None` if there is no memory for a lease.
+    async fn wait_for_lease(&self, name: &str, until: Instant) -> Result<Option<Lease>> {
+        let key = Key { database: DATABASES, name: name.as_bytes() };
+        let mut pause = PAUSE_MIN;
+        while Instant::now() < until {
+            match self.try_lease(key).await {
+                Ok(Some(lease)) => return Ok(Some(lease)),
+                // If the record exists in spite of the error, it expires.
+                Ok(None) | Err(KeyspaceError::Unavailable) => {}
+                Err(KeyspaceError::Full) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+            sleep(pause).await;
+            pause = LEASE_POLL_MAX.min(2 * pause);
+        }
+        Err(KeyspaceError::NotReady)
+    }
+
+    /// `None` if another node has the lease.
+    async fn try_lease(&self, key: Key<'_>) -> Result<Option<Lease>> {
+        let entry = self.entry_to_write(key).await?;
+        if entry.exists() {
+            return Ok(None);
+        }
+        let began = Instant::now();
+        let expiry = self.now().plus(LEASE_MS);
+        let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
+        let Some((record, version)) = self.create_sole(new, &entry).await? else { return Ok(None) };
+        let taken = Instant::now();
+        Ok(Some(Lease { record, version, taken, creation_time: taken - began, renewed: began }))
+    }
+
+    /// Nothing waits for the end: every write of the scripts has reached the owners before.
+    fn end_lease(&self, lease: &Lease) {
+        self.host().commit_detached(ending(lease.record, lease.version.clone(), EndReason::Forced));
+    }
+}
+
+impl<H: Host> Turn<H> {
+    /// Renews the lease if that is due. Call it before each command. A script goes on even if the
+    /// lease is lost, because half a script does more harm than two at once.
+    pub async fn keep(&mut self) {
+        let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return };
+        if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
+            return;
+        }
+        lease.renewed = Instant::now();
+        let expiry = keys.now().plus(LEASE_MS).0.to_be_bytes();
+        let edit =
+            Edit::SetRegister(AttributeName::from_static(EXPIRES_AT), expiry.as_slice().into());
+        let renewal = Commit {
+            key: lease.record,
+            lifecycle: Lifecycle::Keep,
+            context: lease.version.clone(),
+            edits: vec![edit],
+            level: Ack::All,
+        };
+        let _ = keys.commit_edits(renewal).await;
+    }
+
+    /// Ends the turn, and keeps the lease for a moment. A client that sends one script after the
+    /// other then counts as a queue, and lets the other nodes in as a queue does.
+    pub fn finish(self) {
+        let queue = OwnedMutexGuard::mutex(&self.0).clone();
+        tokio::spawn(async move {
+            sleep(LEASE_LINGER).await;
+            drop(queue);
+        });
+    }
+}
+
+impl<H: Host> Drop for Queue<H> {
+    fn drop(&mut self) {
+        if let Some(lease) = &self.lease {
+            self.keys.end_lease(lease);
+        }
+        let mut queues = self.keys.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another script may have begun a new queue meanwhile.
+        if queues.get(&self.lease_name).is_some_and(|queue| queue.strong_count() == 0) {
+            queues.remove(&self.lease_name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_host::TestHost;
+
+    const KEY: Key<'static> = Key { database: 0, name: b"attempts" };
+
+    /// Two keyspaces on one host share their records and nothing else, as two nodes do.
+    #[tokio::test]
+    async fn a_turn_excludes_other_nodes_until_it_ends() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace(), host.keyspace()];
+        let turn = here.take_turn(KEY).await.unwrap();
+        for keys in [&here, &there] {
+            assert_eq!(keys.take_turn(KEY).await.err(), Some(KeyspaceError::NotReady));
+        }
+        assert!(there.take_turn(Key { database: 1, ..KEY }).await.is_ok());
+        drop(turn);
+        assert!(there.take_turn(KEY).await.is_ok());
+        assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
+        assert!(here.0.queues.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_lease_expires_unless_its_script_goes_on() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace(), host.keyspace()];
+        let mut turn = here.take_turn(KEY).await.unwrap();
+        let most_of_it = Duration::from_millis(LEASE_MS - 1);
+        host.advance_clock(most_of_it);
+        turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
+        turn.keep().await;
+        host.advance_clock(most_of_it);
+        assert_eq!(there.take_turn(KEY).await.err(), Some(KeyspaceError::NotReady));
+        host.advance_clock(most_of_it);
+        assert!(there.take_turn(KEY).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_busy_node_lets_another_one_in() {
+        let host = TestHost::new();
+        let [busy, other] = [host.keyspace(), host.keyspace()];
+        let first = busy.take_turn(KEY).await.unwrap();
+        let stream = async {
+            first.finish();
+            loop {
+                if let Ok(turn) = busy.take_turn(KEY).await {
+                    sleep(PAUSE_MIN).await;
+                    turn.finish();
+                }
+            }
+        };
+        let has_turn = async {
+            for _ in 0..50 {
+                if other.take_turn(KEY).await.is_ok() {
+                    return true;
+                }
+            }
+            false
+        };
+        tokio::select! {
+            biased;
+            never = stream => never,
+            has_turn = has_turn => assert!(has_turn),
+        }
+    }
+}

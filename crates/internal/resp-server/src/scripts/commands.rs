@@ -1,0 +1,109 @@
+//! Runs the commands of one script.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use keyspace::{Expiry, Key, KeyspaceError, Life};
+use replica::keyspace::Keyspace;
+use resp::{Command, ConnectionCommand, ExpireIf, KeyCommand, KeyspaceCommand, Reply, Request};
+
+use super::{Limit, ScriptError};
+use crate::execute::{self, Outcome};
+use crate::limits::SCRIPT_COMMANDS_MAX;
+use crate::refusals::Refusal;
+use crate::server::Shared;
+use crate::{info, migration};
+
+/// What a script has done so far.
+pub(super) struct Commands<'a> {
+    shared: &'a Shared,
+    /// Its clock has stopped at the start of the script.
+    keys: Keyspace,
+    database: u8,
+    count: usize,
+    may_have_written: bool,
+    /// The strings that the script has read and not changed since. Its `DEL` and `EXPIRE` concern only
+    /// that life of the key: a lock may expire after the check of its token, and change hands.
+    lives: BTreeMap<Bytes, Life>,
+}
+
+impl<'a> Commands<'a> {
+    pub(super) fn new(shared: &'a Shared, database: u8) -> Self {
+        let keys = shared.keyspace.with_stopped_clock();
+        Self { shared, keys, database, count: 0, may_have_written: false, lives: BTreeMap::new() }
+    }
+
+    /// Returns the reply for the script, which may be an error that it can catch. Fails if the
+    /// script must stop.
+    pub(super) async fn run(&mut self, request: Request) -> Outcome {
+        self.count += 1;
+        if self.count > SCRIPT_COMMANDS_MAX {
+            return Err(ScriptError::Limit(Limit::Commands).into());
+        }
+        let metrics = &self.shared.metrics;
+        let command = match Command::parse(request) {
+            Ok(command) => command,
+            Err(error) => {
+                if let Some(name) = error.missing_command() {
+                    metrics.count_unknown_command(name);
+                }
+                return Ok(metrics.refuse(&error.into()));
+            }
+        };
+        let changed: Vec<Bytes> = command.changed_names().into_iter().cloned().collect();
+        let changes = migration::changes(self.database, &command);
+        let outcome = self.execute(command).await;
+        if let Some(migration) = &self.shared.migration {
+            // A script may change keys that it has not declared.
+            migration.note_local_changes(changes);
+        }
+        for name in &changed {
+            self.lives.remove(name);
+        }
+        // A command for one key has written nothing if the state of that key was not known.
+        let is_unknown = matches!(outcome, Err(Refusal::Keyspace(KeyspaceError::NotReady)));
+        self.may_have_written |= changed.len() > usize::from(is_unknown);
+        match outcome {
+            Ok(reply) => Ok(reply),
+            Err(refusal) if !refusal.is_unavailable() => Ok(metrics.refuse(&refusal)),
+            Err(_) if self.may_have_written => Err(ScriptError::Interrupted.into()),
+            Err(_) => Err(KeyspaceError::NotReady.into()),
+        }
+    }
+
+    async fn execute(&mut self, command: Command) -> Outcome {
+        if command.concerns_scripts() {
+            return Err(ScriptError::ForbiddenCommand.into());
+        }
+        match command {
+            Command::Key(name, command) => self.execute_for_key(name, command).await,
+            Command::Connection(ConnectionCommand::Time) => Ok(info::time()),
+            Command::Connection(_) | Command::Keyspace(KeyspaceCommand::Clear) => {
+                Err(ScriptError::ForbiddenCommand.into())
+            }
+            Command::Keyspace(command) => {
+                execute::run_for_keyspace(self.shared, &self.keys, self.database, command).await
+            }
+        }
+    }
+
+    async fn execute_for_key(&mut self, name: Bytes, command: KeyCommand) -> Outcome {
+        let key = Key { database: self.database, name: &name };
+        match (command, self.lives.get(&name)) {
+            (KeyCommand::Get, _) => {
+                let Some((value, life)) = self.keys.get_with_life(key).await? else {
+                    return Ok(Reply::Null);
+                };
+                self.lives.insert(name, life);
+                Ok(value.into())
+            }
+            (KeyCommand::Delete, Some(life)) => {
+                Ok(self.keys.expire_life(key, *life, Expiry::InMs(0)).await?.into())
+            }
+            (KeyCommand::Expire(to, only), Some(life)) if only == ExpireIf::default() => {
+                Ok(self.keys.expire_life(key, *life, execute::expiry(to)).await?.into())
+            }
+            (command, _) => execute::run_for_key(self.shared, &self.keys, key, command).await,
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! One Lua state, and the limits of the script that runs in it.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Instant;
+
+use mlua::chunk::ChunkMode;
+use mlua::debug::DebugEvent;
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use resp::{Reply, Script, script_digest};
+
+use super::workers::Port;
+use super::{Limit, ScriptError, patterns, values};
+use crate::limits::{
+    IDLE_LUA_BYTES_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
+};
+
+const SANDBOX: &str = include_str!("sandbox.lua");
+
+/// The limits are checked after this many instructions, and at each call of a function: a single one
+/// of the library can take long.
+const INSTRUCTIONS_PER_CHECK: u32 = 100;
+
+/// What Lua raises when an allocation fails.
+const OUT_OF_MEMORY: &str = "not enough memory";
+
+/// Runs scripts, one after the other.
+pub(super) struct Interpreter {
+    port: Rc<Port>,
+    meter: Rc<Meter>,
+    /// `None` before the first script, and after one that has left much garbage.
+    state: Option<State>,
+}
+
+struct State {
+    lua: Lua,
+    /// The function that `sandbox.lua` returns.
+    run_in_sandbox: Function,
+    /// By digest. They count towards the memory of the state.
+    compiled: BTreeMap<String, Function>,
+}
+
+/// What the running script has used.
+struct Meter {
+    instructions: Cell<u32>,
+    /// When the script would have begun if it had never waited for a reply.
+    began: Cell<Instant>,
+    /// Once this is set, every check fails. So `pcall` cannot keep the script running.
+    reached: Cell<Option<Limit>>,
+}
+
+impl Interpreter {
+    pub(super) fn new(port: Port) -> Self {
+        let meter = Meter {
+            instructions: Cell::new(0),
+            began: Cell::new(Instant::now()),
+            reached: Cell::new(None),
+        };
+        Self { port: Rc::new(port), meter: Rc::new(meter), state: None }
+    }
+
+    /// Fails if the text is no Lua.
+    pub(super) fn check(&mut self, text: &[u8]) -> Result<(), ScriptError> {
+        self.with_state(|state| state.compile(text).map(drop))
+    }
+
+    pub(super) fn run(&mut self, text: &[u8], script: &Script) -> Result<Reply, ScriptError> {
+        self.with_state(|state| state.run(text, script))
+    }
+
+    fn with_state<T>(
+        &mut self,
+        work: impl FnOnce(&mut State) -> Result<T, ScriptError>,
+    ) -> Result<T, ScriptError> {
+        self.meter.reset();
+        let mut state = match self.state.take() {
+            Some(state) => state,
+            None => State::new(&self.port, &self.meter)?,
+        };
+        let result = work(&mut state);
+        let reached = self.meter.reached.get();
+        // Closing a state calls finalizers, which the checks must not stop.
+        self.meter.reset();
+        if let Some(limit) = reached {
+            return Err(limit.into());
+        }
+        if state.lua.used_memory() <= IDLE_LUA_BYTES_MAX {
+            self.state = Some(state);
+        }
+        result
+    }
+}
+
+impl State {
+    fn new(port: &Rc<Port>, meter: &Rc<Meter>) -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
+        let sha1hex =
+            lua.create_function(|_, text: LuaString| Ok(script_digest(&text.as_bytes())))?;
+        let send_command = command_function(&lua, port.clone(), meter.clone())?;
+        let check_pattern = pattern_function(&lua, meter.clone())?;
+        let sandbox = lua.load(SANDBOX).set_name("=sandbox");
+        let run_in_sandbox = sandbox.call((send_command, check_pattern, sha1hex))?;
+        lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
+        let meter = meter.clone();
+        let triggers = HookTriggers::ON_CALLS.every_nth_instruction(INSTRUCTIONS_PER_CHECK);
+        lua.set_global_hook(triggers, move |_, debug| meter.check(debug.event()))?;
+        Ok(Self { lua, run_in_sandbox, compiled: BTreeMap::new() })
+    }
+
+    /// Bytecode is refused: Lua does not verify it.
+    fn compile(&self, text: &[u8]) -> Result<Function, ScriptError> {
+        Ok(self
+            .lua
+            .load(text)
+            .set_name("@user_script")
+            .set_mode(ChunkMode::Text)
+            .into_function()?)
+    }
+
+    fn run(&mut self, text: &[u8], script: &Script) -> Result<Reply, ScriptError> {
+        let function = match self.compiled.get(&script.digest) {
+            Some(function) => function.clone(),
+            None => {
+                let function = self.compile(text)?;
+                self.compiled.insert(script.digest.clone(), function.clone());
+                function
+            }
+        };
+        let keys = values::strings(&self.lua, &script.keys)?;
+        let arguments = values::strings(&self.lua, &script.arguments)?;
+        let (has_returned, value): (bool, Value) =
+            self.run_in_sandbox.call((function, keys, arguments))?;
+        if has_returned { values::to_reply(&value) } else { raised(value) }
+    }
+}
+
+/// The result of a script that has raised this value. The error of a command keeps its code.
+fn raised(value: Value) -> Result<Reply, ScriptError> {
+    if let Value::Error(error) = value {
+        return Err((*error).into());
+    }
+    if let Value::String(message) = &value {
+        if *message == OUT_OF_MEMORY {
+            return Err(Limit::Memory.into());
+        }
+        return Err(ScriptError::Failed(values::line(message)));
+    }
+    let reply = values::to_reply(&value)?;
+    if matches!(reply, Reply::Error(_)) {
+        return Ok(reply);
+    }
+    Err(ScriptError::Failed("it has raised an error without a message".to_owned()))
+}
+
+impl Meter {
+    fn reset(&self) {
+        self.instructions.set(0);
+        self.began.set(Instant::now());
+        self.reached.set(None);
+    }
+
+    fn check(&self, event: DebugEvent) -> mlua::Result<VmState> {
+        if let Some(limit) = self.reached.get() {
+            return Err(self.stop(limit));
+        }
+        if event == DebugEvent::Count {
+            self.instructions.set(self.instructions.get() + INSTRUCTIONS_PER_CHECK);
+        }
+        if self.instructions.get() > SCRIPT_INSTRUCTIONS_MAX {
+            return Err(self.stop(Limit::Instructions));
+        }
+        if self.began.get().elapsed() > SCRIPT_COMPUTE_TIME_MAX {
+            return Err(self.stop(Limit::Time));
+        }
+        Ok(VmState::Continue)
+    }
+
+    /// The error with which the script unwinds.
+    fn stop(&self, limit: Limit) -> mlua::Error {
+        self.reached.set(Some(limit));
+        mlua::Error::runtime(limit)
+    }
+}
+
+/// Takes a list of strings, runs it as a command, and returns the reply.
+fn command_function(lua: &Lua, port: Rc<Port>, meter: Rc<Meter>) -> mlua::Result<Function> {
+    lua.create_function(move |lua, arguments: Table| {
+        let Some(request) = values::to_request(&arguments)? else {
+            return Err(meter.stop(Limit::Size));
+        };
+        let sent = Instant::now();
+        // Without a reply, the client has its error already, and nobody learns this one.
+        let reply = port.call(request).ok_or_else(|| meter.stop(Limit::Commands))?;
+        meter.began.set(meter.began.get() + sent.elapsed());
+        values::from_reply(lua, reply)
+    })
+}
+
+/// Stops the script if the search for a pattern in a string could take long.
+fn pattern_function(lua: &Lua, meter: Rc<Meter>) -> mlua::Result<Function> {
+    lua.create_function(move |_, (string, pattern, is_plain): (LuaString, LuaString, bool)| {
+        if patterns::is_quick(&pattern.as_bytes(), string.as_bytes().len(), is_plain) {
+            Ok(())
+        } else {
+            Err(meter.stop(Limit::Pattern))
+        }
+    })
+}
+
+impl From<mlua::Error> for ScriptError {
+    fn from(error: mlua::Error) -> Self {
+        if let mlua::Error::CallbackError { cause, .. } = error {
+            return Self::from((*cause).clone());
+        }
+        if let mlua::Error::MemoryError(_) = error {
+            return Limit::Memory.into();
+        }
+        Self::Failed(error.to_string())
+    }
+}

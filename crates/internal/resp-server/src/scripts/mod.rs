@@ -1,0 +1,141 @@
+//! Runs Lua scripts. Scripts with the same first key run one at a time in the whole cluster. Their
+//! commands are the usual ones, so each takes effect at once.
+//!
+//! ```text
+//! texts        the scripts that `EVALSHA` can name
+//! commands     runs the commands of one script, on the threads of the node
+//! workers      the threads on which Lua runs, so that it delays no other client
+//! interpreter  one Lua state with its limits; sandbox.lua says what a script can reach
+//! values       converts between values of Lua and replies
+//! patterns     bounds the time of Lua's pattern matching
+//! symfony      the locks that release 0.2.0 has stored in a form of its own
+//! ```
+
+mod commands;
+mod interpreter;
+mod patterns;
+mod symfony;
+mod texts;
+mod values;
+mod workers;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use keyspace::{Key, Turn};
+use replica::Replica;
+use resp::{Reply, Script};
+
+use self::commands::Commands;
+use self::texts::Texts;
+use self::workers::{Output, Task, Workers};
+use crate::execute::Outcome;
+use crate::limits::{
+    SCRIPT_COMMANDS_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
+};
+use crate::server::Shared;
+
+/// What the scripts of all connections share.
+#[derive(Default)]
+pub(crate) struct Scripts {
+    pub(crate) texts: Texts,
+    workers: Workers,
+}
+
+/// Why a script has no result. `Display` gives the reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScriptError {
+    /// Symfony compares the whole text.
+    #[error("NOSCRIPT No matching script. Please use EVAL.")]
+    Unknown,
+    /// The message of Lua, which may quote the script and its arguments.
+    #[error("ERR Error running script: {0}")]
+    Failed(String),
+    #[error("ERR the script was stopped: {0}")]
+    Limit(#[from] Limit),
+    #[error("ERR This Redis command is not allowed from script")]
+    ForbiddenCommand,
+    #[error("LOADING this node has no free thread for the script; try again")]
+    Busy,
+    /// Clients do not repeat a command after `ERR`.
+    #[error("ERR a node did not answer during the script, which may have taken effect in part")]
+    Interrupted,
+}
+
+/// A limit that a script has reached.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum Limit {
+    #[error("it may run {SCRIPT_INSTRUCTIONS_MAX} instructions")]
+    Instructions,
+    #[error("it may compute for {SCRIPT_COMPUTE_TIME_MAX:?}")]
+    Time,
+    #[error("it may use {SCRIPT_MEMORY_BYTES_MAX} bytes of memory")]
+    Memory,
+    #[error("it may send {SCRIPT_COMMANDS_MAX} commands")]
+    Commands,
+    #[error("its reply or one of its commands is too large, or nested too deeply")]
+    Size,
+    #[error("a pattern could take too long for a string of this length")]
+    Pattern,
+}
+
+/// `EVAL` and `EVALSHA`. The future is boxed because it contains those of all other commands.
+pub(crate) fn run(shared: &Shared, database: u8, script: Script) -> BoxFuture<'_, Outcome> {
+    async move {
+        if symfony::is_clock_probe(&script) {
+            return Ok(Reply::Integer(1));
+        }
+        let Some(name) = script.keys.first() else {
+            return interpret(shared, database, script, None).await;
+        };
+        let key = Key { database, name };
+        let mut turn = shared.keyspace.take_turn(key).await?;
+        let outcome = match symfony::run_in_old_form(shared, key, &script).await {
+            Ok(Some(reply)) => Ok(reply),
+            Ok(None) => interpret(shared, database, script, Some(&mut turn)).await,
+            Err(refusal) => Err(refusal),
+        };
+        turn.finish();
+        outcome
+    }
+    .boxed()
+}
+
+/// `SCRIPT LOAD`
+pub(crate) async fn load(shared: &Shared, text: Bytes) -> Outcome {
+    let mut worker = shared.scripts.workers.take(shared.replica.config().resp().wait_max).await?;
+    if let Output::Done(Err(error)) = worker.begin(Task::Compile(text.clone())).await {
+        return Err(error.into());
+    }
+    drop(worker);
+    Ok(shared.scripts.texts.store(&shared.keyspace, &text).await.into_bytes().into())
+}
+
+async fn interpret(
+    shared: &Shared,
+    database: u8,
+    mut script: Script,
+    mut turn: Option<&mut Turn<Replica>>,
+) -> Outcome {
+    let Scripts { texts, workers } = &shared.scripts;
+    let text = match script.text.take() {
+        Some(text) => {
+            texts.remember(&script.digest, &text);
+            text
+        }
+        None => texts.find(&shared.keyspace, &script.digest).await?.ok_or(ScriptError::Unknown)?,
+    };
+    let mut worker = workers.take(shared.replica.config().resp().wait_max).await?;
+    let mut commands = Commands::new(shared, database);
+    let mut output = worker.begin(Task::Run(text, script)).await;
+    loop {
+        let request = match output {
+            Output::Done(result) => return Ok(result?),
+            Output::Command(request) => request,
+        };
+        if let Some(turn) = &mut turn {
+            turn.keep().await;
+        }
+        output = worker.resume(commands.run(request).await?).await;
+    }
+}

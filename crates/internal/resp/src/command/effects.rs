@@ -1,0 +1,57 @@
+//! What a command may do, for code that passes it on or must decide whether to repeat it.
+
+use bytes::Bytes;
+
+use super::{Command, KeyCommand, KeyspaceCommand, Script};
+
+impl Command {
+    /// The names that the command may change. The list may be too long, but for a script it has
+    /// only the names in `KEYS`.
+    #[must_use]
+    pub fn changed_names(&self) -> Vec<&Bytes> {
+        use KeyCommand::{Exists, Get, HashGet, HashGetAll, HashGetMany, SetMembers, TimeToLive};
+        match self {
+            Self::Key(
+                _,
+                Get | Exists | HashGet(_) | HashGetMany(_) | HashGetAll | SetMembers
+                | TimeToLive(_),
+            )
+            | Self::Connection(_) => Vec::new(),
+            Self::Key(name, _) => vec![name],
+            Self::Keyspace(command) => match command {
+                KeyspaceCommand::Delete(names) => names.iter().collect(),
+                KeyspaceCommand::Script(script) => script.keys.iter().collect(),
+                KeyspaceCommand::Rename(name, target)
+                | KeyspaceCommand::RenameIfAbsent(name, target) => vec![name, target],
+                KeyspaceCommand::Get(_)
+                | KeyspaceCommand::Exists(_)
+                | KeyspaceCommand::Keys(_)
+                | KeyspaceCommand::Scan(_)
+                | KeyspaceCommand::Size
+                | KeyspaceCommand::Clear
+                | KeyspaceCommand::ScriptLoad(_)
+                | KeyspaceCommand::ScriptExists(_)
+                | KeyspaceCommand::ScriptFlush
+                | KeyspaceCommand::Publish(..) => Vec::new(),
+            },
+        }
+    }
+
+    /// The script of `EVAL` or `EVALSHA`.
+    #[must_use]
+    pub fn script(&self) -> Option<&Script> {
+        match self {
+            Self::Key(_, KeyCommand::Script(script))
+            | Self::Keyspace(KeyspaceCommand::Script(script)) => Some(script),
+            Self::Key(..) | Self::Keyspace(_) | Self::Connection(_) => None,
+        }
+    }
+
+    /// True for `EVAL`, `EVALSHA` and `SCRIPT`.
+    #[must_use]
+    pub fn concerns_scripts(&self) -> bool {
+        use KeyspaceCommand::{ScriptExists, ScriptFlush, ScriptLoad};
+        self.script().is_some()
+            || matches!(self, Self::Keyspace(ScriptLoad(_) | ScriptExists(_) | ScriptFlush))
+    }
+}

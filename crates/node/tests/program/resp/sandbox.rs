@@ -1,0 +1,134 @@
+//! A script reaches nothing but keys, and cannot hold up its node.
+
+use test_support::resp::Reply;
+use test_support::wait::wait_until;
+
+use super::support::{Node, eval, expect};
+
+/// Each script must get an error that contains the words. The next one must work.
+fn assert_refused(scripts: &[(&str, &str)]) {
+    let node = Node::alone(&[]);
+    let client = &mut node.client();
+    for (script, words) in scripts {
+        let reply = eval(client, script, "1 k");
+        assert!(reply.is_error("ERR") && reply.to_string().contains(words), "{script}: {reply}");
+        assert_eq!(eval(client, "return #('x'):rep(2e6)", "1 k"), Reply::Integer(2_000_000));
+    }
+}
+
+#[test]
+fn a_script_has_no_file_process_network_or_bytecode() {
+    let names = "io os package require module dofile loadfile load loadstring debug print coroutine \
+        getfenv setfenv newproxy collectgarbage _G";
+    let uses: Vec<String> = names.split(' ').map(|name| format!("return {name}")).collect();
+    let mut scripts: Vec<_> = uses.iter().map(|it| (it.as_str(), "nonexistent global")).collect();
+    scripts.extend([
+        ("return string.dump(type)", "a nil value"),
+        ("return ('').dump(type)", "a nil value"),
+        ("\x1bLuaQ\0\x01\x04\x08\x04\x08\0", "binary chunk"),
+    ]);
+    assert_refused(&scripts);
+}
+
+#[test]
+fn a_script_leaves_nothing_behind_for_the_next_one() {
+    let node = Node::alone(&[]);
+    let client = &mut node.client();
+    let change = "local has_seen = redis.mark or string.mark
+        redis.mark, string.mark, string.upper, redis.pcall = 1, 1, nil, nil
+        return has_seen";
+    for _ in 0..2 {
+        assert_eq!(eval(client, change, "0"), Reply::Null);
+    }
+    let look = "return {('a'):upper(), string.upper('b'), redis.pcall('DBSIZE'), getmetatable('')}";
+    assert_eq!(eval(client, look, "0").to_string(), "[A B 0 nil]");
+}
+
+#[test]
+fn an_endless_script_is_stopped_even_if_it_catches_errors() {
+    const STOPPED: &str = "the script was stopped";
+    assert_refused(&[
+        ("while true do end", "5000000 instructions"),
+        ("while true do pcall(function() while true do end end) end", STOPPED),
+        ("local function spin() while true do end end xpcall(spin, spin)", STOPPED),
+        ("pcall(function() while true do end end) return 1", STOPPED),
+        ("while true do redis.pcall('GET', 'k') end", "1000 commands"),
+        (
+            "error(setmetatable({}, {__tostring = function() while true do end end}))",
+            "without a message",
+        ),
+    ]);
+}
+
+#[test]
+fn memory_and_recursion_have_limits() {
+    assert_refused(&[
+        ("return #('x'):rep(1e9)", "bytes of memory"),
+        ("local s = 'x' while true do s = s .. s end", "bytes of memory"),
+        ("local t = {} for i = 1, 1e9 do t[i] = {} end", "bytes of memory"),
+        ("local function f() return 1 + f() end return f()", "stack overflow"),
+        ("local function f() return (('x'):gsub('x', f)) end return f()", "stack overflow"),
+        (&format!("return {}", "(".repeat(100_000)), "too many syntax levels"),
+        ("local t = {} t[1] = t return t", "nested too deeply"),
+        ("local t = {('x'):rep(1e6)} for _ = 1, 20 do t = {t, t} end return t", "too large"),
+        ("local s = ('x'):rep(1e6) redis.call('DEL', s, s, s, s, s, s, s, s, s)", "too large"),
+    ]);
+}
+
+#[test]
+fn no_single_call_of_the_library_runs_for_long() {
+    const PATTERN: &str = "a pattern could take too long";
+    const RANGE: &str = "out of range";
+    assert_refused(&[
+        ("return ('a'):rep(5000):find('.*.*.*.*.*b')", PATTERN),
+        ("return string.match(('a'):rep(50), ('a?'):rep(50) .. ('a'):rep(50))", PATTERN),
+        ("return pcall(string.gsub, ('a'):rep(5000), '.-.-.-.-b', '')", PATTERN),
+        ("for _ in ('^'):rep(1e6):gmatch('^.*b') do end", PATTERN),
+        ("return ('a'):rep(1e6):gsub('()', ('%1'):rep(1e5))", PATTERN),
+        ("return ('a'):rep(2e6):find(('a'):rep(1e6) .. 'b', 1, true)", PATTERN),
+        ("for _ = 1, 1000 do string.rep('', 2e9) end error('done')", "done"),
+        ("table.insert({}, -2e9, 1)", RANGE),
+        ("return unpack({}, -2^31, 2^31 - 1)", RANGE),
+    ]);
+}
+
+#[test]
+#[ignore = "computes for 2 s; `cargo x ci --tests` runs it"]
+fn few_instructions_on_large_strings_are_stopped_by_their_time() {
+    assert_refused(&[(
+        "local s = ('1'):rep(2e6) while true do tonumber(s) end",
+        "may compute for 2s",
+    )]);
+}
+
+/// The node has one thread for its clients.
+#[test]
+fn other_clients_go_on_while_a_script_computes() {
+    let node = Node::alone(&[]);
+    let [mut busy, mut other] = [(); 2].map(|()| node.client());
+    // It sends no command between its two writes, so nothing but another thread lets others run.
+    let script = "redis.call('SET', 'state', 'busy') for _ = 1, 4e6 do end
+        return redis.call('GETSET', 'state', 'done')";
+    let overlaps = || {
+        expect(&mut other, &[("SET state new", "OK")]);
+        busy.send(["EVAL", script, "1", "state"]).unwrap();
+        wait_until("it has begun", || other.run("GET state").unwrap() != Reply::bulk("new"))
+            .unwrap();
+        assert_eq!(eval(&mut other, "return 1", "1 other"), Reply::Integer(1));
+        expect(&mut other, &[("SET state served", "OK")]);
+        busy.read().unwrap() == Reply::bulk("served")
+    };
+    wait_until("another client is served meanwhile", overlaps).unwrap();
+}
+
+#[test]
+fn more_scripts_than_threads_wait_for_one() {
+    const SCRIPTS: usize = 100;
+    let node = Node::alone(&[("REPLICA__RESP__WAIT_MAX", "1m")]);
+    let mut client = node.client();
+    for number in 0..SCRIPTS {
+        let script = "return redis.call('INCR', KEYS[1])";
+        client.send(["EVAL", script, "1", &number.to_string()]).unwrap();
+    }
+    assert!((0..SCRIPTS).all(|_| client.read().unwrap() == Reply::Integer(1)));
+}
