@@ -10,6 +10,7 @@ readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 readonly PACKAGES=(
     node-express node-redis nodejs php-cli php-redis redis-server redis-tools
     php-laravel-framework php-symfony-http-foundation php-symfony-lock
+    php-symfony-cache php-symfony-rate-limiter ruby-rack-attack
     ruby-railties ruby-redis-actionpack ruby-webrick
 )
 

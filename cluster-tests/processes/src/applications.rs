@@ -12,7 +12,7 @@ use crate::ports::free_tcp_ports;
 use crate::process::Process;
 use crate::wait::wait_for_within;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Where Debian installs the modules of Node.js.
 pub(crate) const NODE_MODULES: &str = "/usr/share/nodejs";
@@ -52,24 +52,7 @@ impl Application {
 
     /// Starts one instance for each address of a Redis, and waits until they listen.
     pub fn start(self, stores: &[SocketAddr]) -> Result<Instances> {
-        let folder = tempfile::tempdir()?;
-        let addresses = free_tcp_ports(stores.len())?;
-        let mut processes = Vec::new();
-        for (http, store) in addresses.iter().zip(stores) {
-            let mut command = self.command(*http);
-            for (name, address) in [("HTTP", http), ("REDIS", store)] {
-                command.env(format!("{name}_HOST"), address.ip().to_string());
-                command.env(format!("{name}_PORT"), address.port().to_string());
-            }
-            let started = Process::start(command.current_dir(&folder));
-            processes.push(started.context("`cargo x applications` installs what is needed")?);
-        }
-        for (http, process) in addresses.iter().zip(&processes) {
-            let connect = || TcpStream::connect(http).ok();
-            wait_for_within("the application listens", START_TIMEOUT, POLL_INTERVAL, connect)
-                .with_context(|| process.errors())?;
-        }
-        Ok(Instances { addresses, processes, _folder: folder })
+        Instances::start(stores, |http| self.command(http))
     }
 
     fn command(self, http: SocketAddr) -> Command {
@@ -102,6 +85,31 @@ impl Application {
 }
 
 impl Instances {
+    /// Starts a program for each address of a Redis. `command_for` takes its own address.
+    pub(crate) fn start(
+        stores: &[SocketAddr],
+        command_for: impl Fn(SocketAddr) -> Command,
+    ) -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        let addresses = free_tcp_ports(stores.len())?;
+        let mut processes = Vec::new();
+        for (http, store) in addresses.iter().zip(stores) {
+            let mut command = command_for(*http);
+            for (name, address) in [("HTTP", http), ("REDIS", store)] {
+                command.env(format!("{name}_HOST"), address.ip().to_string());
+                command.env(format!("{name}_PORT"), address.port().to_string());
+            }
+            let started = Process::start(command.current_dir(&folder));
+            processes.push(started.context("`cargo x applications` installs what is needed")?);
+        }
+        for (http, process) in addresses.iter().zip(&processes) {
+            let connect = || TcpStream::connect(http).ok();
+            wait_for_within("the application listens", START_TIMEOUT, POLL_INTERVAL, connect)
+                .with_context(|| process.errors())?;
+        }
+        Ok(Self { addresses, processes, _folder: folder })
+    }
+
     /// The last lines that they have logged.
     pub fn errors(&self) -> String {
         self.processes.iter().map(Process::errors).collect()
@@ -109,7 +117,7 @@ impl Instances {
 }
 
 /// Where `scripts/applications.sh` installs.
-fn tools() -> PathBuf {
+pub(crate) fn tools() -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR");
     target.map_or_else(|| Path::new(ROOT).join("../target"), PathBuf::from).join("tools")
 }

@@ -1,6 +1,8 @@
 //! Real applications keep their sessions in the Redis port: one instance beside each node, and no
 //! sticky routing.
 
+mod limiters;
+
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
@@ -51,6 +53,7 @@ pub(super) fn applications(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     if chosen.is_empty() || chosen.contains(&Application::Express) {
         check_documented_client(ports[0])?;
     }
+    limiters::check_all(run, &ports, &mut report)?;
     Ok(report)
 }
 
