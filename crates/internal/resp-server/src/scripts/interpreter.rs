@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
-use mlua::chunk::ChunkMode;
 use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use resp::{Reply, Script, script_digest};
@@ -21,6 +20,9 @@ const SANDBOX: &str = include_str!("sandbox.lua");
 /// The limits are checked after this many instructions, and at each call of a function: a single one
 /// of the library can take long.
 const INSTRUCTIONS_PER_CHECK: u32 = 100;
+
+/// Lua takes a text for bytecode if it begins with this byte.
+const BYTECODE_MARK: u8 = 0x1b;
 
 /// What Lua raises when an allocation fails.
 const OUT_OF_MEMORY: &str = "not enough memory";
@@ -110,12 +112,10 @@ impl State {
 
     /// Bytecode is refused: Lua does not verify it.
     fn compile(&self, text: &[u8]) -> Result<Function, ScriptError> {
-        Ok(self
-            .lua
-            .load(text)
-            .set_name("@user_script")
-            .set_mode(ChunkMode::Text)
-            .into_function()?)
+        if text.first() == Some(&BYTECODE_MARK) {
+            return Err(ScriptError::Failed("it is a binary chunk; send its source".to_owned()));
+        }
+        Ok(self.lua.load(text).set_name("@user_script").into_function()?)
     }
 
     fn run(&mut self, text: &[u8], script: &Script) -> Result<Reply, ScriptError> {
