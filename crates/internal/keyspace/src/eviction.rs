@@ -80,14 +80,21 @@ mod tests {
         assert_eq!(host.with_node(|node, _| node.counters().evicted_signed_in), 0);
     }
 
-    /// Tests rule keep-tombstones (T3).
+    /// Tests rule keep-tombstones (T3): a node that was cut off must not bring an evicted key back,
+    /// because the logout of its user has found nothing to delete.
     #[tokio::test]
-    async fn tombstones_of_evicted_keys_leave_room_for_keys() {
+    async fn evictions_are_remembered_and_stop_before_tombstones_crowd_out_all_keys() {
         let host = TestHost::evicting(BYTES_MAX / 4);
         let keys = host.keyspace();
-        for number in 0..1_500 {
-            crawl(&host, &keys, number).await;
+        for number in 0..1_000 {
+            let name = format!("crawler:{number}");
+            let _ = keys.set(key(&name), &[0; 300], MONTH, Condition::Always).await;
+            host.advance_clock(Duration::from_secs(1));
+            host.with_node(Node::handle_tick);
         }
-        assert!(host.with_node(|node, _| node.store().tombstone_bytes()) < BYTES_MAX / 8);
+        host.with_node(|node, _| {
+            assert_eq!(node.store().tombstones() as u64, node.counters().evicted);
+            assert!(node.counters().evicted > 400 && node.store().sessions() > 10);
+        });
     }
 }

@@ -96,8 +96,8 @@ pub(crate) const LEASE_MS: u64 = 3_000;
 /// A script renews its lease after this time.
 pub(crate) const LEASE_RENEWED_AFTER: Duration = Duration::from_secs(1);
 
-/// How long further scripts of a node may begin under one lease. Each node that wants the lease
-/// delays the others by this much.
+/// How long further scripts of a node may begin under one lease, on a fast network. Each node that
+/// wants the lease delays the others by this much.
 pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
 
 /// How long a node keeps a lease for the next script of a client on the same machine.

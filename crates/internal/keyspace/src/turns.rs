@@ -45,6 +45,13 @@ struct Lease {
     renewed: Instant,
 }
 
+impl Lease {
+    /// On a slow network a lease is shared for longer, or most of the time would go into passing it on.
+    fn shared_for(&self) -> Duration {
+        (10 * self.creation_time).clamp(LEASE_SHARED_FOR, LEASE_RENEWED_AFTER)
+    }
+}
+
 impl<H: Host> Keyspace<H> {
     /// Waits until no other script in the cluster has the turn of this key, for at most
     /// `resp.wait_max`. If memory is full, the turn excludes only the scripts of this node: a script
@@ -55,7 +62,7 @@ impl<H: Host> Keyspace<H> {
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
             return Err(KeyspaceError::NotReady);
         };
-        if let Some(lease) = queue.lease.take_if(|it| it.taken.elapsed() >= LEASE_SHARED_FOR) {
+        if let Some(lease) = queue.lease.take_if(|it| it.taken.elapsed() >= it.shared_for()) {
             self.end_lease(&lease);
             sleep(lease.creation_time.min(LEASE_SHARED_FOR) + 2 * LEASE_POLL_MAX).await;
         }
@@ -119,14 +126,14 @@ impl<H: Host> Keyspace<H> {
 }
 
 impl<H: Host> Turn<H> {
-    /// Renews the lease if that is due. Call it before each command. A script goes on even if the
-    /// lease is lost, because half a script does more harm than two at once.
-    pub async fn keep(&mut self) {
-        let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return };
+    /// Renews the lease if that is due. Call it before each command. False if another node may have
+    /// the turn by now.
+    pub async fn keep(&mut self) -> bool {
+        let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return true };
         if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
-            return;
+            return true;
         }
-        lease.renewed = Instant::now();
+        let began = Instant::now();
         let expiry = keys.now().plus(LEASE_MS).0.to_be_bytes();
         let edit =
             Edit::SetRegister(AttributeName::from_static(EXPIRES_AT), expiry.as_slice().into());
@@ -137,7 +144,12 @@ impl<H: Host> Turn<H> {
             edits: vec![edit],
             level: Ack::All,
         };
-        let _ = keys.commit_edits(renewal).await;
+        // A node ends an expired lease before it takes the next one, so the edit fails then.
+        let is_kept = keys.commit_edits(renewal).await == Ok(true);
+        if is_kept {
+            lease.renewed = began;
+        }
+        is_kept
     }
 
     /// Ends the turn, and keeps the lease for a moment. A client that sends one script after the
@@ -195,11 +207,28 @@ mod tests {
         let most_of_it = Duration::from_millis(LEASE_MS - 1);
         host.advance_clock(most_of_it);
         turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
-        turn.keep().await;
+        assert!(turn.keep().await);
         host.advance_clock(most_of_it);
         assert_eq!(there.take_turn(KEY).await.err(), Some(KeyspaceError::NotReady));
         host.advance_clock(most_of_it);
         assert!(there.take_turn(KEY).await.is_ok());
+        turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
+        assert!(!turn.keep().await);
+    }
+
+    #[test]
+    fn a_lease_that_was_slow_to_take_is_shared_for_longer() {
+        let now = Instant::now();
+        for (creation_ms, shared_ms) in [(1, 100), (50, 500), (200, 1_000)] {
+            let lease = Lease {
+                record: SessionKey([0; SessionKey::BYTES]),
+                version: VersionVector::new(),
+                taken: now,
+                creation_time: Duration::from_millis(creation_ms),
+                renewed: now,
+            };
+            assert_eq!(lease.shared_for(), Duration::from_millis(shared_ms));
+        }
     }
 
     #[tokio::test]

@@ -21,7 +21,6 @@ use crate::users::expires_at;
 #[derive(Clone, Hash)]
 pub(crate) struct Memory {
     bytes_max: usize,
-    evicts_keys: bool,
     rules: Rules,
     /// Peers that are short of memory.
     peers: BTreeMap<Incarnation, PeerPressure>,
@@ -52,8 +51,8 @@ impl PeerPressure {
 }
 
 impl Memory {
-    pub(crate) const fn new(bytes_max: usize, evicts_keys: bool, rules: Rules) -> Self {
-        Self { bytes_max, evicts_keys, rules, peers: BTreeMap::new() }
+    pub(crate) const fn new(bytes_max: usize, rules: Rules) -> Self {
+        Self { bytes_max, rules, peers: BTreeMap::new() }
     }
 
     /// Memory pressure of this node.
@@ -105,11 +104,7 @@ impl Memory {
         now: Time,
     ) -> Tombstone {
         let tombstone = Tombstone { deadline: session.header.tombstone_deadline(now), reason };
-        // Otherwise a flood of keys with a late expiry would leave room for nothing but tombstones.
-        let is_flood =
-            self.evicts_keys && session.header.is_record() && self.has_many_tombstones(store);
-        let may_return = session.header.user.is_none() || is_flood;
-        let kept_until = if reason == EndReason::Evicted && may_return {
+        let kept_until = if reason == EndReason::Evicted && session.header.user.is_none() {
             now.plus(EVICTED_KEPT_MS)
         } else if let Some(expiry) = expires_at(session) {
             // Rule tombstone-until-expiry (T6).
@@ -129,6 +124,13 @@ impl Memory {
     /// True if tombstones use more than their share of the memory.
     pub(crate) const fn has_many_tombstones(&self, store: &Store) -> bool {
         store.tombstone_bytes() > self.bytes_max / 100 * TOMBSTONES_PERCENT
+    }
+
+    /// False once tombstones take half of the memory. An evicted key leaves one until its expiry, and
+    /// they must not crowd out all keys.
+    // Rule memory-pressure (M1).
+    pub(crate) const fn has_room_to_evict_keys(&self, store: &Store) -> bool {
+        store.tombstone_bytes() < self.bytes_max / 2
     }
 
     /// Bytes by which sessions of the slot may grow, or with which a new one may begin. Data that

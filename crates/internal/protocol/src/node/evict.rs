@@ -110,7 +110,11 @@ impl Node {
         budget: &mut usize,
     ) -> Result<Option<LastUse>, BudgetSpent> {
         let first = self.store.least_recent(slot, self.options.evicts_keys, budget)?;
-        Ok(first.filter(|first| first.class == EvictionClass::Anonymous))
+        let Some(first) = first.filter(|first| first.class == EvictionClass::Anonymous) else {
+            return Ok(None);
+        };
+        let is_key = self.store.session(first.key).is_some_and(|it| it.header.is_record());
+        Ok((!is_key || self.memory.has_room_to_evict_keys(&self.store)).then_some(first))
     }
 
     fn evicts_from(&self, slot: Slot, now: Time) -> bool {

@@ -138,7 +138,7 @@ impl Node {
         self.repair = Repair::new(options.repair_interval_ms, options.jitter_seed);
         self.supplier = Supplier::new(options.repair_bytes_per_second, options.rules, now);
         self.retry_budget = RetryBudget::new(now);
-        self.memory = Memory::new(options.bytes_max, options.evicts_keys, options.rules);
+        self.memory = Memory::new(options.bytes_max, options.rules);
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
         let cluster = Cluster::new(options, view, !self.store.is_vacant(), now);

@@ -143,7 +143,7 @@ impl Node {
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
             supplier: Supplier::new(options.repair_bytes_per_second, rules, Time(0)),
             retry_budget: RetryBudget::new(Time(0)),
-            memory: Memory::new(options.bytes_max, options.evicts_keys, rules),
+            memory: Memory::new(options.bytes_max, rules),
             unproven_ends: UnprovenEnds::default(),
             counters: Counters::default(),
             options,

@@ -33,6 +33,10 @@ impl<'a> Commands<'a> {
         Self { shared, keys, database, count: 0, may_have_written: false, lives: BTreeMap::new() }
     }
 
+    pub(super) const fn may_have_written(&self) -> bool {
+        self.may_have_written
+    }
+
     /// Returns the reply for the script, which may be an error that it can catch. Fails if the
     /// script must stop.
     pub(super) async fn run(&mut self, request: Request) -> Outcome {
@@ -52,6 +56,7 @@ impl<'a> Commands<'a> {
         };
         let changed: Vec<Bytes> = command.changed_names().into_iter().cloned().collect();
         let changes = migration::changes(self.database, &command);
+        self.may_have_written |= matches!(command, Command::Keyspace(KeyspaceCommand::Publish(..)));
         let outcome = self.execute(command).await;
         if let Some(migration) = &self.shared.migration {
             // A script may change keys that it has not declared.
@@ -80,6 +85,15 @@ impl<'a> Commands<'a> {
             Command::Connection(ConnectionCommand::Time) => Ok(info::time()),
             Command::Connection(_) | Command::Keyspace(KeyspaceCommand::Clear) => {
                 Err(ScriptError::ForbiddenCommand.into())
+            }
+            // Some locks check their token in this way.
+            Command::Keyspace(KeyspaceCommand::Get(mut names)) if names.len() == 1 => {
+                match self.execute_for_key(names.remove(0), KeyCommand::Get).await {
+                    Err(Refusal::Keyspace(KeyspaceError::WrongType)) => {
+                        Ok(Reply::Array(vec![Reply::Null]))
+                    }
+                    value => Ok(Reply::Array(vec![value?])),
+                }
             }
             Command::Keyspace(command) => {
                 execute::run_for_keyspace(self.shared, &self.keys, self.database, command).await

@@ -8,11 +8,13 @@
 //! interpreter  one Lua state with its limits; sandbox.lua says what a script can reach
 //! values       converts between values of Lua and replies
 //! patterns     bounds the time of Lua's pattern matching
+//! known        three scripts that are better off without Lua
 //! symfony      the locks that release 0.2.0 has stored in a form of its own
 //! ```
 
 mod commands;
 mod interpreter;
+mod known;
 mod patterns;
 mod symfony;
 mod texts;
@@ -22,9 +24,10 @@ mod workers;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use keyspace::{Key, Turn};
+use keyspace::{Key, KeyspaceError, Turn};
 use replica::Replica;
-use resp::{Reply, Script};
+use resp::Script;
+use tokio::time::Instant;
 
 use self::commands::Commands;
 use self::texts::Texts;
@@ -82,17 +85,19 @@ pub(crate) enum Limit {
 /// `EVAL` and `EVALSHA`. The future is boxed because it contains those of all other commands.
 pub(crate) fn run(shared: &Shared, database: u8, script: Script) -> BoxFuture<'_, Outcome> {
     async move {
-        if symfony::is_clock_probe(&script) {
-            return Ok(Reply::Integer(1));
+        if let Some(reply) = known::run(&shared.keyspace, database, &script).await? {
+            return Ok(reply);
         }
+        // One time for the turn and the thread. A client that has given up sends the script again.
+        let until = Instant::now() + shared.replica.config().resp().wait_max;
         let Some(name) = script.keys.first() else {
-            return interpret(shared, database, script, None).await;
+            return interpret(shared, database, script, None, until).await;
         };
         let key = Key { database, name };
         let mut turn = shared.keyspace.take_turn(key).await?;
         let outcome = match symfony::run_in_old_form(shared, key, &script).await {
             Ok(Some(reply)) => Ok(reply),
-            Ok(None) => interpret(shared, database, script, Some(&mut turn)).await,
+            Ok(None) => interpret(shared, database, script, Some(&mut turn), until).await,
             Err(refusal) => Err(refusal),
         };
         turn.finish();
@@ -116,6 +121,7 @@ async fn interpret(
     database: u8,
     mut script: Script,
     mut turn: Option<&mut Turn<Replica>>,
+    until: Instant,
 ) -> Outcome {
     let Scripts { texts, workers } = &shared.scripts;
     let text = match script.text.take() {
@@ -125,7 +131,7 @@ async fn interpret(
         }
         None => texts.find(&shared.keyspace, &script.digest).await?.ok_or(ScriptError::Unknown)?,
     };
-    let mut worker = workers.take(shared.replica.config().resp().wait_max).await?;
+    let mut worker = workers.take(until.saturating_duration_since(Instant::now())).await?;
     let mut commands = Commands::new(shared, database);
     let mut output = worker.begin(Task::Run(text, script)).await;
     loop {
@@ -133,8 +139,12 @@ async fn interpret(
             Output::Done(result) => return Ok(result?),
             Output::Command(request) => request,
         };
-        if let Some(turn) = &mut turn {
-            turn.keep().await;
+        // After a write it goes on, because half a script does more harm than two at once.
+        if let Some(turn) = &mut turn
+            && !turn.keep().await
+            && !commands.may_have_written()
+        {
+            return Err(KeyspaceError::NotReady.into());
         }
         output = worker.resume(commands.run(request).await?).await;
     }

@@ -24,12 +24,6 @@ enum Step {
     Release,
 }
 
-/// True for the script that asks whether scripts can read the clock. Every request with a lock sends
-/// it for the same key, so all of them would wait for one turn. It writes nothing that lasts.
-pub(super) fn is_clock_probe(script: &Script) -> bool {
-    script.digest == "c481d49b4a48e48a9eeacd5d51655b5fcbb19925"
-}
-
 /// `None` if Lua must run the script.
 pub(super) async fn run_in_old_form(
     shared: &Shared,

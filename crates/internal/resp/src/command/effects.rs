@@ -2,21 +2,16 @@
 
 use bytes::Bytes;
 
-use super::{Command, KeyCommand, KeyspaceCommand, Script};
+use super::{Command, KeyCommand, KeyspaceCommand, Script, SortedSetCommand};
 
 impl Command {
     /// The names that the command may change. The list may be too long, but for a script it has
     /// only the names in `KEYS`.
     #[must_use]
     pub fn changed_names(&self) -> Vec<&Bytes> {
-        use KeyCommand::{Exists, Get, HashGet, HashGetAll, HashGetMany, SetMembers, TimeToLive};
         match self {
-            Self::Key(
-                _,
-                Get | Exists | HashGet(_) | HashGetMany(_) | HashGetAll | SetMembers
-                | TimeToLive(_),
-            )
-            | Self::Connection(_) => Vec::new(),
+            Self::Key(_, command) if command.only_reads() => Vec::new(),
+            Self::Connection(_) => Vec::new(),
             Self::Key(name, _) => vec![name],
             Self::Keyspace(command) => match command {
                 KeyspaceCommand::Delete(names) => names.iter().collect(),
@@ -53,5 +48,31 @@ impl Command {
         use KeyspaceCommand::{ScriptExists, ScriptFlush, ScriptLoad};
         self.script().is_some()
             || matches!(self, Self::Keyspace(ScriptLoad(_) | ScriptExists(_) | ScriptFlush))
+    }
+}
+
+impl KeyCommand {
+    const fn only_reads(&self) -> bool {
+        use SortedSetCommand::{Count, Range, Score};
+        matches!(
+            self,
+            Self::Get
+                | Self::Length
+                | Self::Exists
+                | Self::Type
+                | Self::TimeToLive(_)
+                | Self::ExpireTime(_)
+                | Self::HashGet(_)
+                | Self::HashGetMany(_)
+                | Self::HashGetAll
+                | Self::HashFields
+                | Self::HashValues
+                | Self::HashLength
+                | Self::HashContains(_)
+                | Self::SetMembers
+                | Self::SetContains(_)
+                | Self::SetLength
+                | Self::SortedSet(Score(_) | Count(_) | Range { .. })
+        )
     }
 }

@@ -1,4 +1,4 @@
-//! The locks of Symfony in the form of release 0.2.0, which the port recognises by the digests of
+//! Locks in the form of release 0.2.0, which the port recognises by the digests of
 //! their scripts. `cargo x applications` sends the real texts.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -141,5 +141,24 @@ fn a_writer_of_symfonys_lock_is_alone_across_nodes() {
         });
         assert!(waited.is_ok(), "{mode}: writers and readers had only {turns:?} turns");
         assert!(overlaps == [0; 3] || is_starved(), "{mode}: {overlaps:?}");
+    }
+}
+
+#[test]
+fn laravel_and_oauth2_proxy_take_their_locks_as_in_the_last_release() {
+    const ADD: &str = "a08c9c69b7c07ae2485190873b90d128a23e502d";
+    let node = Node::alone(&[]);
+    let client = &mut node.client();
+    expect_scripts(client, &[(ADD, "ada 1000", "OK"), (ADD, "bob 9000", "nil")]);
+    assert!(matches!(client.run("TTL k").unwrap(), Reply::Integer(500..=1_000)));
+    for obtain in
+        ["80a1b5f2cfccec3b7119ba7721d2127682b691a7", "eb0c00d98f6f33b4262419a509002884540f30be"]
+    {
+        expect(client, &[("DEL k", "1")]);
+        expect_scripts(client, &[(obtain, "ada1 3 1000000", "OK"), (obtain, "bob1 3 9", "nil")]);
+        // The same token with other metadata.
+        expect_scripts(client, &[(obtain, "ada2 3 2000000", "OK")]);
+        expect(client, &[("GET k", "ada2")]);
+        assert!(matches!(client.run("TTL k").unwrap(), Reply::Integer(1_500..=2_000)));
     }
 }

@@ -27,6 +27,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ),
     ("redis.call('HSET', 'h', 'f', 'v') return redis.call('HGETALL', 'h')", "[f v]"),
     ("return redis.call('MGET', KEYS[1], 'absent')[2] == false", "1"),
+    (
+        "return {redis.call('MGET', KEYS[1]), redis.call('MGET', 'h')}",
+        "[[0.10000000000000001] [nil]]",
+    ),
     ("redis.call('HGET', KEYS[1], 'f') return 1", "-WRONGTYPE"),
     ("return redis.pcall('HGET', KEYS[1], 'f').err:sub(1, 9)", "WRONGTYPE"),
     ("return select(2, pcall(redis.call, 'HGET', KEYS[1], 'f')):sub(1, 9)", "WRONGTYPE"),
