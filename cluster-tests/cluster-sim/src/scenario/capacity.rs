@@ -51,14 +51,25 @@ pub(super) fn small_fixed_member(cluster: &Cluster) -> Result<()> {
     cluster.start(0)?;
     start_until_ready(cluster, 1)?;
     sign_in_idle_users(cluster, (23 << 20) / SESSION_BYTES)?;
+    visit(cluster, 0, 50, 100)?;
     cluster.end(&[1], End::Sigterm)?;
     cluster.set("limits.memory", "16MiB");
     cluster.start(1)?;
     let health =
         cluster.await_status(1, "it has started", |it| !it.health.starts_with("starting"))?.health;
     ensure!(health.starts_with("unhealthy") && health.contains("raise limits.memory"), "{health}");
-    ensure!(total(cluster, "evicted")? == 0, "users have lost their sessions");
-    Ok(())
+    let mut users = Users::default();
+    for _ in 0..20 {
+        sleep(SECOND / 2);
+        ensure!(!cluster.is_ready(1), "the small member is ready");
+        users.sign_in(cluster, &[0], 1)?;
+    }
+    ensure!(total(cluster, "evicted")? == 0, "visitors have lost their sessions");
+
+    cluster.end(&[1], End::Sigterm)?;
+    cluster.set("limits.memory", "64MiB");
+    start_until_ready(cluster, 1)?;
+    users.check(cluster)
 }
 
 /// Ten nodes at 45 % become two: at once, or in the other mode of the run one after another.
@@ -138,30 +149,42 @@ pub(super) fn large_hash(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A rollout that starts each new node first, one that stops the old one first, and a scale-in.
+/// A rollout that starts the new nodes first, one that stops the old ones first, and a scale-in.
+/// Each replaces a quarter of the nodes at once, as Kubernetes does. One seed in twenty has 30 nodes.
 pub(super) fn quiet_rollout(cluster: &Cluster) -> Result<()> {
-    const NODES: usize = 4;
-    cluster.form(NODES)?;
+    let nodes = if cluster.seed % 20 == 19 { 30 } else { 4 };
+    cluster.form(nodes)?;
     let users = Users::signed_in(cluster, 20)?;
     warnings::take();
-    for old in shuffled(0..NODES) {
-        start_until_ready(cluster, NODES + old)?;
-        cluster.end(&[old], End::Sigterm)?;
+    for old in shuffled(0..nodes).chunks(nodes / 4) {
+        start_all_until_ready(cluster, &Vec::from_iter(old.iter().map(|node| nodes + node)))?;
+        cluster.end(old, End::Sigterm)?;
     }
-    for node in shuffled(cluster.running()) {
-        cluster.end(&[node], End::Sigterm)?;
-        start_until_ready(cluster, node)?;
+    for old in shuffled(cluster.running()).chunks(nodes / 4) {
+        cluster.end(old, End::Sigterm)?;
+        start_all_until_ready(cluster, old)?;
     }
     cluster.end(&shuffled(cluster.running())[2..], End::Sigterm)?;
     sleep(60 * SECOND);
+    for node in cluster.running() {
+        let health = cluster.status(node)?.health;
+        ensure!(health == "ok", "after the scale-in, a node says {health:?}");
+    }
     let logged = warnings::take();
     ensure!(logged.is_empty(), "the nodes have logged:\n{logged}");
     users.check(cluster)
 }
 
 fn start_until_ready(cluster: &Cluster, node: usize) -> Result<()> {
-    cluster.start(node)?;
-    cluster.await_status(node, "it is ready", |status| status.health.starts_with("ok")).map(drop)
+    start_all_until_ready(cluster, &[node])
+}
+
+fn start_all_until_ready(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
+    nodes.iter().try_for_each(|node| cluster.start(*node))?;
+    for &node in nodes {
+        cluster.await_status(node, "it is ready", |status| status.health.starts_with("ok"))?;
+    }
+    Ok(())
 }
 
 /// Forms a cluster with one backup, whose nodes use this share of 16 MiB for users who never return.

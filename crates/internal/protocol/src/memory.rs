@@ -55,6 +55,10 @@ impl Memory {
         Self { bytes_max, rules, peers: BTreeMap::new() }
     }
 
+    pub(crate) const fn set_limit(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     /// Memory pressure of this node.
     // Rule memory-pressure (M1).
     pub(crate) fn pressure(&self, store: &Store) -> MemoryPressure {

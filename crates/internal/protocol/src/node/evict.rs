@@ -12,6 +12,13 @@ use crate::rules::Rule;
 use crate::store::{BudgetSpent, EvictionClass, LastUse, is_exempt};
 
 impl Node {
+    /// Replaces [`Options::bytes_max`](crate::Options::bytes_max).
+    // Rule join-with-room (M3).
+    pub fn handle_memory_limit(&mut self, bytes_max: usize) {
+        self.options.bytes_max = bytes_max;
+        self.memory.set_limit(bytes_max);
+    }
+
     /// Evicts some sessions, if need be of signed-in users, unless this shard has room for new ones.
     /// Returns true if more must follow. Call it only when [`SurplusGuard`](crate::SurplusGuard)
     /// says so.

@@ -16,6 +16,7 @@ mod profiles;
 mod serving;
 mod session_events;
 mod shard;
+mod small_member;
 mod surplus;
 mod tick;
 mod time;
@@ -104,6 +105,8 @@ pub(crate) struct Driver {
     messages: OnceLock<broadcast::Sender<keyspace::Message>>,
     /// True from when memory for sessions runs out until enough is free again.
     is_full: AtomicBool,
+    /// Changed only under the lock of [`ClusterState`].
+    is_too_small: AtomicBool,
     /// Locked after [`ClusterState`].
     surplus_guard: Mutex<SurplusGuard>,
     has_evicted_users: AtomicBool,
@@ -164,6 +167,7 @@ impl Driver {
             refuses_wall_clock: AtomicBool::new(false),
             has_heard_time: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            is_too_small: AtomicBool::new(false),
             surplus_guard: Mutex::default(),
             has_evicted_users: AtomicBool::new(false),
             unreported_lost_slots: AtomicUsize::new(0),

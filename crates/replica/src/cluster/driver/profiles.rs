@@ -97,11 +97,13 @@ impl Driver {
     pub(super) fn handle_profile(&self, peer: &NodeName, profile: NodeProfile) {
         self.profiles.lock().peers.insert(member_name(peer), Arc::new(profile));
         self.review_user_limit();
+        self.review_own_size();
     }
 
     /// Brings the profile of this node up to date, and sends it to the peers that lack it.
     pub(crate) fn publish_profile(&self) {
         self.review_user_limit();
+        self.review_own_size();
         self.send_profiles(&self.peers.cluster());
     }
 

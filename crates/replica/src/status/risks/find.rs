@@ -33,6 +33,8 @@ pub(crate) struct Facts {
     pub(super) sessions: usize,
     pub(super) tombstones: usize,
     pub(super) is_full: bool,
+    /// True for a fixed member that cannot hold the sessions of a larger one.
+    pub(super) is_too_small: bool,
     pub(super) has_evicted_users: bool,
     pub(super) has_log: bool,
     pub(super) log_problem: Option<String>,
@@ -130,7 +132,7 @@ fn useless_seeds(facts: &Facts) -> Option<String> {
 // Rule join-with-room (M3).
 fn too_small(facts: &Facts) -> Option<String> {
     let own = facts.profiles.get(&facts.name)?.memory;
-    if !facts.view.is_fixed() || own.bytes <= own.bytes_max {
+    if !facts.is_too_small {
         return None;
     }
     too_little_memory(own, facts.profiles.values().map(|profile| profile.memory))

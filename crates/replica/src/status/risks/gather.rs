@@ -50,6 +50,7 @@ impl Shared {
             sessions,
             tombstones,
             is_full: driver.is_full(),
+            is_too_small: driver.is_too_small(),
             has_evicted_users: driver.has_evicted_users(),
             has_log: driver.log.is_some(),
             log_problem: driver.log.as_ref().and_then(|log| log.status().problem),

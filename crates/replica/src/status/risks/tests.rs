@@ -32,6 +32,7 @@ pub(super) fn cluster(members: usize, copies: Copies) -> Facts {
         sessions: 120,
         tombstones: 0,
         is_full: false,
+        is_too_small: false,
         has_evicted_users: false,
         has_log: false,
         log_problem: None,
