@@ -184,7 +184,9 @@ fn describe(cluster: &Cluster, node: usize, response: &Response) -> Result<Strin
 
 /// Users sign in and go away, until the first node holds this many bytes.
 pub(super) fn fill(cluster: &Cluster, bytes: usize) -> Result<()> {
-    const NOTE_BYTES: usize = 30_000;
+    // Each of the 16 shards has its own part of the limit. With a few large sessions, chance would
+    // fill one shard while the node is half empty.
+    const SESSIONS: usize = 1_000;
     const USERS_PER_WAVE: usize = 20;
     while cluster.status(0)?.bytes < bytes {
         let wave = fastrand::u32(..);
@@ -192,7 +194,7 @@ pub(super) fn fill(cluster: &Cluster, bytes: usize) -> Result<()> {
             for user in 0..USERS_PER_WAVE {
                 let session = app.replica.new_session();
                 session.sign_in(&format!("away-{wave}-{user}"))?;
-                session.set(NOTE, "x".repeat(NOTE_BYTES))?;
+                session.set(NOTE, "x".repeat(bytes / SESSIONS))?;
                 session.save().await?;
             }
             anyhow::Ok(())
