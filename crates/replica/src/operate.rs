@@ -144,7 +144,10 @@ impl Replica {
                 self.shared.drain_requested.send_replace(true);
                 Ok(json!({ "draining": self.name() }))
             }
-            Request::Resize { copies } => self.decide(MembershipCommand::Resize { copies }).await,
+            Request::Resize { copies } => {
+                self.check_room_for(copies)?;
+                self.decide(MembershipCommand::Resize { copies }).await
+            }
             Request::Remove { name, accept_loss } => {
                 let view = self.shared.driver.peers.cluster().view.clone();
                 let member = view.members.iter().find(|member| member.name.0 == name);
@@ -190,6 +193,26 @@ impl Replica {
             }
         };
         Ok(waiting.status(driver.clock.cluster_time()))
+    }
+
+    /// Fails if a member would run short of memory with this number of copies.
+    // Rule join-with-room (M3).
+    fn check_room_for(&self, copies: Copies) -> Result<(), String> {
+        let driver = &self.shared.driver;
+        // The members hold at least the sessions of the oldest layout.
+        let layout = driver.peers.cluster().view.layouts.first().cloned();
+        let Some(layout) = layout.filter(|_| !driver.peers.is_fixed()) else { return Ok(()) };
+        for (name, profile) in driver.member_profiles() {
+            if !profile.memory.has_room_for(copies, &layout) {
+                return Err(format!(
+                    "{name} has no room for more copies: it uses {} of {} MiB already, and would \
+                     evict sessions; raise limits.memory first",
+                    profile.memory.bytes >> 20,
+                    profile.memory.bytes_max >> 20
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn decide(&self, command: MembershipCommand) -> Answer {
