@@ -104,7 +104,6 @@ impl Replica {
         let (endpoint, events) = started.map_err(|error| machine::start_error(&config, error))?;
         let (membership_events, received) =
             (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
-        let start = peers.hello().incarnation.0;
         let loaded = log.as_ref().map(|log| log.control.clone()).zip(shards);
         let driver = Arc::new(Driver::new(
             options,
@@ -116,6 +115,7 @@ impl Replica {
             loaded,
         ));
         let fatal = Fatal::new();
+        let has_foreign_log = log.as_ref().is_some_and(OpenLog::is_foreign);
         let log = log.map(|log| log.follow(driver.clone(), fatal.clone()));
         let every = config.node().reload_interval;
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
@@ -125,7 +125,7 @@ impl Replica {
             tasks.spawn(fatal.on_panic(task));
         }
         let membership = received.map(|received| {
-            let local = local_node(&config, host, &name, &driver, start);
+            let local = local_node(&config, host, &name, &driver, has_foreign_log);
             let data_dir = config.node().data_dir.as_deref();
             let (membership, task) =
                 MembershipHandle::new(&driver, local, config.cluster(), data_dir, received);
@@ -207,7 +207,7 @@ fn local_node(
     host: Option<&str>,
     name: &NodeName,
     driver: &Driver,
-    start: u64,
+    has_foreign_log: bool,
 ) -> LocalNode {
     let node = config.node();
     let bound = driver.endpoint.local_addr();
@@ -217,8 +217,9 @@ fn local_node(
         name: member_name(name),
         address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
         zone: node.zone.as_deref().unwrap_or_default().into(),
-        start,
+        start: driver.peers.hello().incarnation.0,
         replication: config.replication().clone(),
+        has_foreign_log,
     }
 }
 

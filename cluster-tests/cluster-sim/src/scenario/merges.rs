@@ -58,6 +58,8 @@ pub(super) fn untidy_start(cluster: &Cluster) -> Result<()> {
 /// Two clusters with the same history, which have never met.
 // Tests rule generation-is-unique (G3).
 pub(super) fn twins(cluster: &Cluster) -> Result<()> {
+    // Behind a DNS name that lists all four, neither half would found a cluster (rule G11).
+    cluster.set_seeds(0..4);
     cluster.network.cut(crate::network::both_ways(&[0, 1], &[2, 3]));
     (0..4).try_for_each(|node| cluster.start(node))?;
     let mut users = Users::default();

@@ -114,6 +114,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "voter-storm", run: members::voter_storm },
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "new-secret", run: risks::new_secret },
+    Scenario { name: "new-secret-with-logs", run: risks::new_secret_with_logs },
+    Scenario { name: "same-name", run: risks::same_name },
     Scenario { name: "fixed-stranger", run: risks::fixed_stranger },
     Scenario { name: "walled-surge", run: risks::walled_surge },
     Scenario { name: "dns-outage", run: risks::dns_outage },

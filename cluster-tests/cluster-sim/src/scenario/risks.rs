@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use virtual_os::dns;
 
-use super::{SECOND, one_of};
+use super::{SECOND, in_turn, one_of};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::users::Users;
 
@@ -31,6 +31,59 @@ pub(super) fn new_secret(cluster: &Cluster) -> Result<()> {
     users.check_on(cluster, 0)?;
     cluster.end(&[0, 1], End::Sigterm)?;
     cluster.await_health(HEALS_WITHIN)
+}
+
+/// All nodes restart at once with a new secret, and then with the old one. Later the first log is
+/// the only one with another key.
+// Tests rule no-blind-founding (G11).
+pub(super) fn new_secret_with_logs(cluster: &Cluster) -> Result<()> {
+    let nodes = in_turn(cluster, &[1, 3]);
+    let old = generate_secret();
+    cluster.set("cluster.secret", &old);
+    cluster.keep_logs();
+    cluster.form(nodes)?;
+    let mut users = Users::signed_in(cluster, 10)?;
+    users.end_all_confirmed(cluster, 0, 3)?;
+    cluster.end(&cluster.running(), End::Sigterm)?;
+
+    cluster.set("cluster.secret", generate_secret());
+    (0..nodes).try_for_each(|node| cluster.start(node))?;
+    expect_stall(cluster, 0, "its log in persistence.dir has another key")?;
+    ensure!(!(0..nodes).any(|node| cluster.is_ready(node)), "a node serves without the sessions");
+    cluster.end(&cluster.running(), one_of([End::Sigterm, End::Sigkill]))?;
+
+    cluster.set("cluster.secret", &old);
+    cluster.form(nodes)?;
+    users.check(cluster)?;
+    cluster.await_status(0, "it warns of nothing", |it| !it.health.contains("log"))?;
+    if nodes == 1 {
+        return Ok(());
+    }
+
+    cluster.end(&cluster.running(), End::Sigterm)?;
+    let stranger = vec![("cluster.secret", format!("{:?}", generate_secret()))];
+    cluster.host(0, |host| (host.disk, host.settings) = (Default::default(), stranger));
+    cluster.form(1)?;
+    cluster.end(&[0], End::Sigterm)?;
+    cluster.host(0, |host| host.settings.clear());
+    cluster.form(nodes)?;
+    cluster.await_status(0, "it has a log again", |it| it.members[0].has_log == Some(true))?;
+    users.check(cluster)
+}
+
+/// A new node has the name of the only old one, so the two can have no link.
+// Tests rule no-blind-founding (G11).
+pub(super) fn same_name(cluster: &Cluster) -> Result<()> {
+    cluster.form(1)?;
+    let users = Users::signed_in(cluster, 5)?;
+    cluster.host(1, |host| host.settings = vec![("node.name", "'n1'".to_owned())]);
+    cluster.start(1)?;
+    expect_stall(cluster, 1, "give each node its own node.name")?;
+    cluster.end(&[1], End::Sigterm)?;
+    cluster.host(1, |host| host.settings.clear());
+    cluster.start(1)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
 }
 
 /// A fixed member starts with another list or secret. It is ready only when the other is gone.
@@ -58,11 +111,11 @@ pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Two new nodes reach each other, but a firewall hides the three old ones.
+/// Two new nodes reach each other, but a firewall hides the two or three old ones.
 // Tests rule no-blind-founding (G11).
 pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.expect", 2);
-    cluster.form(3)?;
+    cluster.form(in_turn(cluster, &[2, 3]))?;
     cluster.network.cut(crate::network::both_ways(&[0, 1, 2], &[3, 4]));
     cluster.start(3)?;
     cluster.start(4)?;

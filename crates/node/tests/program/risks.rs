@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use serde_json::Value;
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
 use test_support::process::{self, Process};
@@ -70,6 +71,41 @@ fn a_drain_succeeds_if_another_member_takes_over() {
     assert_eq!(page(http, "/health"), "ok");
 }
 
+/// Tests rule join-with-room (M3). With a copy of every session, each node would be above 90 %.
+#[test]
+fn a_change_of_the_mode_is_refused_without_room() {
+    let secret = new_secret();
+    let seeds = free_udp_ports(3).unwrap();
+    let nodes = [0, 1, 2].map(|number| {
+        let mut command = node(&secret, &seeds, seeds[number]);
+        command.env("REPLICA__REPLICATION__MODE", "primary-backup");
+        Process::start(command.env("REPLICA__LIMITS__MEMORY", "16MiB")).unwrap()
+    });
+    let [http, ..] = nodes.each_ref().map(wait_until_ready);
+    let status = || serde_json::from_str::<Value>(&page(http, "/status.json")).unwrap();
+    wait_until("all have their share", || {
+        let status = status();
+        status["members"].as_array().unwrap().len() == 3 && status["is_in_transition"] == false
+    })
+    .unwrap();
+    let cart = "x".repeat(40_000);
+    let mut user = 0;
+    wait_until("all nodes are two thirds full", || {
+        for _ in 0..50 {
+            user += 1;
+            // One shard may be full before the others.
+            Client::new().get(http, &format!("/login?user=u{user}&cart={cart}")).unwrap();
+        }
+        let status = status();
+        let members = status["members"].as_array().unwrap();
+        members.iter().all(|member| member["bytes"].as_u64() > Some(11 << 20))
+    })
+    .unwrap();
+    let refusal = refused(&mut operate(&secret, seeds[0], &["mode", "all-to-all"]));
+    assert!(refusal.contains("has no room for more copies"), "{refusal}");
+    assert_eq!(status()["backups"], 1);
+}
+
 #[test]
 fn a_node_with_a_new_secret_founds_a_cluster_only_for_an_operator() {
     let seeds = free_udp_ports(2).unwrap();
@@ -79,6 +115,30 @@ fn a_node_with_a_new_secret_founds_a_cluster_only_for_an_operator() {
     new.wait_for_error("founding none: another cluster runs at its seeds").unwrap();
     process::run(&mut operate(&secret, seeds[1], &["members", "recover", "--yes"])).unwrap();
     wait_until_ready(&new);
+}
+
+/// Tests rule no-blind-founding (G11): this is how an operator replaces a secret that has leaked.
+#[test]
+fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_udp_ports(1).unwrap()[0];
+    let node_with = |secret: &str| {
+        let mut command = node(secret, &[address], address);
+        command.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", dir.path());
+        command
+    };
+    drop(start(&mut node_with(&new_secret())));
+    let log = || std::fs::read(dir.path().join("n1/sessions.log")).unwrap();
+    let old_log = log();
+
+    let secret = new_secret();
+    let new = Process::start(&mut node_with(&secret)).unwrap();
+    new.wait_for_error("founding none: its log in persistence.dir has another key").unwrap();
+    assert_eq!(log(), old_log);
+    process::run(&mut operate(&secret, address, &["members", "recover", "--yes"])).unwrap();
+    let http = wait_until_ready(&new);
+    assert!(page(http, "/health").starts_with("ok, but the sessions in a log are not restored"));
+    assert_ne!(log(), old_log);
 }
 
 #[test]

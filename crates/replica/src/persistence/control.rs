@@ -220,6 +220,12 @@ impl LogControl {
         let is_serving = state.own.is_member();
         let is_closing = state.is_closing;
         drop(state);
+        if is_serving
+            && writer.has_foreign_log()
+            && let Some(summary) = &summary
+        {
+            writer.replace_foreign_log(summary, stores);
+        }
         let before = writer.served();
         let now = stores.now();
         let is_old = now.0.abs_diff(before.0) >= SERVED_INTERVAL_MS.min(self.policy.max_age_ms / 4);

@@ -191,6 +191,11 @@ impl OpenLog {
         (Self { control: Arc::new(control), writer }, stores.shards.into_inner())
     }
 
+    /// True if the log has another key, and is still in its place.
+    pub(crate) const fn is_foreign(&self) -> bool {
+        self.writer.has_foreign_log()
+    }
+
     /// Starts the thread that writes the changes of these stores.
     pub(crate) fn follow<S>(self, stores: Arc<S>, fatal: Fatal) -> LogThread
     where
@@ -274,11 +279,15 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Foun
             return Found { content: Content::empty(options), disk: Ok(Disk::Empty), notice: None };
         }
         Err(why) => {
-            let notice =
-                format!("a log is set aside, and its sessions are not restored: {path:?} {why}");
+            let (disk, effect) = if matches!(why, Unreadable::Key) {
+                (Disk::Foreign, "the sessions in a log are not restored")
+            } else {
+                (Disk::Unread, "a log is set aside, and its sessions are not restored")
+            };
+            let notice = format!("{effect}: {path:?} {why}");
             tracing::error!("{notice}");
             let content = Content::empty(options);
-            return Found { content, disk: Ok(Disk::Unread), notice: Some(notice) };
+            return Found { content, disk: Ok(disk), notice: Some(notice) };
         }
     };
     tracing::info!("read {} sessions from {path:?} in {:.1?}", content.sessions(), began.elapsed());

@@ -54,6 +54,9 @@ pub(super) enum Disk {
     Stale,
     /// Perhaps a log that this process has not loaded. The same, but it is set aside.
     Unread,
+    /// A log with another key. It stays as it is until this process is a member, because the secret
+    /// may be a slip. Before that, a process has nothing to log.
+    Foreign,
 }
 
 /// Which changes to write.
@@ -137,10 +140,14 @@ impl Writer {
         self.compaction.is_some()
     }
 
+    pub(super) const fn has_foreign_log(&self) -> bool {
+        matches!(self.disk, Disk::Foreign)
+    }
+
     pub(super) fn status(&self) -> PersistenceStatus {
         let (bytes, effect) = match &self.disk {
             Disk::Open(log) => (log.bytes(), "the log grows"),
-            Disk::Empty => (0, "sessions do not survive a stop of all nodes"),
+            Disk::Empty | Disk::Foreign => (0, "sessions do not survive a stop of all nodes"),
             Disk::Stale | Disk::Unread => {
                 (0, "logouts fail, because the old log cannot be removed")
             }
@@ -207,7 +214,7 @@ impl Writer {
                 false => store.handle_log_stuck(),
             });
         }
-        if is_safe && summary.is_some() {
+        if is_safe && summary.is_some() && !self.has_foreign_log() {
             self.set_aside.keep_only(self.summary.set_aside().collect(), &self.folder);
         }
     }
@@ -222,7 +229,7 @@ impl Writer {
         self.set_aside.write_again(&self.folder, &self.keys.read())
     }
 
-    /// Before the process starts: replaces the log by one with this summary and the present content
+    /// Before the process serves: replaces the log by one with this summary and the present content
     /// of the stores. A crash meanwhile leaves the old one.
     pub(super) fn replace_log(&mut self, summary: &LogSummary, stores: &impl Stores) {
         self.summary.clone_from(summary);
@@ -234,6 +241,12 @@ impl Writer {
         if self.counts.compactions == before && matches!(self.disk, Disk::Open(_)) {
             self.disk = Disk::Stale;
         }
+    }
+
+    /// This process has become a member: sets a log with another key aside, and begins its own.
+    pub(super) fn replace_foreign_log(&mut self, summary: &LogSummary, stores: &impl Stores) {
+        self.disk = Disk::Unread;
+        self.replace_log(summary, stores);
     }
 
     /// Passes some of the sessions with this id to the shards.
@@ -304,7 +317,7 @@ impl Writer {
     /// Removes a log that misses changes. False if such a log is still there.
     fn retire_log(&mut self) -> bool {
         let retired = match self.disk {
-            Disk::Open(_) | Disk::Empty => return true,
+            Disk::Open(_) | Disk::Empty | Disk::Foreign => return true,
             Disk::Stale => self.folder.delete_log(),
             Disk::Unread => self.folder.set_log_aside(),
         };
@@ -315,9 +328,13 @@ impl Writer {
         retired.is_ok()
     }
 
-    /// True unless the log has the present format, and can be read with the first token key alone.
+    /// A log must have the present format, and be readable with the first token key alone.
     pub(super) fn needs_new_log(&self) -> bool {
-        !matches!(&self.disk, Disk::Open(log) if log.is_current(&self.keys.read()))
+        match &self.disk {
+            Disk::Open(log) => !log.is_current(&self.keys.read()),
+            Disk::Foreign => false,
+            Disk::Empty | Disk::Stale | Disk::Unread => true,
+        }
     }
 
     fn all_memory_bytes(&self) -> usize {

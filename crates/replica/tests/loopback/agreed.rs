@@ -101,10 +101,8 @@ async fn copies_of_a_certificate_are_reported_before_there_is_a_cluster() {
         Replica::start(cluster.config(1, &listen, &data_dir)).await.unwrap()
     };
     let (first, second) = (start(1).await, start(2).await);
-    let (one, two) =
-        (cluster.addresses.iter().min().unwrap(), cluster.addresses.iter().max().unwrap());
-    let expected = format!("n1 answers at {one}, {two}: if these are several processes, issue");
-    for node in [&first, &second] {
+    for (node, other) in [(&first, 2), (&second, 1)] {
+        let expected = format!("another process runs as n1 at {}: give", cluster.address(other));
         until_health_says(node, &expected).await;
     }
 }

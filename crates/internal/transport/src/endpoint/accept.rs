@@ -22,6 +22,7 @@ use crate::tls::identity::Holder;
 pub(crate) async fn run(shared: Arc<Shared>) {
     let handshakes = Handshakes::default();
     while let Some(incoming) = shared.endpoint.accept().await {
+        shared.own_handshakes.note_arrival(incoming.orig_dst_cid());
         let from = incoming.remote_address();
         let Some((incoming, handshake_slot)) = admit(&shared, incoming, &handshakes) else {
             continue;

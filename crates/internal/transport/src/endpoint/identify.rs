@@ -54,6 +54,12 @@ pub enum IdentifyError {
         /// Its reason.
         reason_text: String,
     },
+    /// Another process with the name of this node runs there.
+    #[error("the process on UDP {address} has the name of this node; give each node its own")]
+    SameName {
+        /// The address.
+        address: SocketAddr,
+    },
     /// This node's socket cannot connect to the address.
     #[error("cannot dial UDP {address}: {source}; correct the address or `node.listen`")]
     Dial {
@@ -75,7 +81,8 @@ pub(crate) async fn identify_node(
     shared: &Shared,
     remote: SocketAddr,
 ) -> Result<NodeName, IdentifyError> {
-    let config = shared.settings.read().identify.clone();
+    let mut config = shared.settings.read().identify.clone();
+    let handshake = shared.own_handshakes.watch(&mut config);
     let limit = shared.limits.connect_timeout;
     let dial = async {
         let (connection, name) = dial(&shared.endpoint, config, remote, &shared.cluster).await?;
@@ -90,6 +97,9 @@ pub(crate) async fn identify_node(
         error
     })?;
     connection.close(Close::Abandoned.code(), b"identification complete");
+    if name == shared.name && !handshake.has_arrived_here() {
+        return Err(IdentifyError::SameName { address: remote });
+    }
     Ok(name)
 }
 

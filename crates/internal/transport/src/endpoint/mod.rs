@@ -3,6 +3,7 @@
 mod accept;
 pub(crate) mod handshakes;
 pub(crate) mod identify;
+mod own_handshakes;
 mod peers;
 mod socket;
 
@@ -22,6 +23,7 @@ use tokio::time::timeout_at;
 
 use crate::counters::{Counters, Meters, Refusal, RefusalLog, count};
 use crate::endpoint::identify::IdentifyError;
+use crate::endpoint::own_handshakes::OwnHandshakes;
 use crate::endpoint::peers::Peers;
 use crate::endpoint::socket::CountingSocket;
 use crate::error::{SendError, StartError, TlsError};
@@ -131,6 +133,7 @@ pub(crate) struct Shared {
     pub(crate) settings: RwLock<Settings>,
     pub(crate) revocations: Arc<Revocations>,
     pub(crate) peers: Peers,
+    own_handshakes: OwnHandshakes,
     pub(crate) operator_queue: OperatorQueue,
     inboxes: Inboxes,
     pub(crate) meters: Arc<Meters>,
@@ -190,6 +193,7 @@ impl Endpoint {
             settings: RwLock::new(settings),
             revocations,
             peers: Peers::new(config.strangers_max),
+            own_handshakes: OwnHandshakes::default(),
             operator_queue: OperatorQueue::new(),
             inboxes: inboxes.clone(),
             meters,
@@ -297,7 +301,7 @@ impl Endpoint {
     /// link; add the node to the peers for that. Takes at most [`Limits::connect_timeout`].
     ///
     /// # Errors
-    /// [`IdentifyError`]: no answer, or not a node of this cluster.
+    /// [`IdentifyError`]: no answer, not a node of this cluster, or another process with this name.
     pub async fn identify(&self, address: SocketAddr) -> Result<NodeName, IdentifyError> {
         identify::identify_node(&self.shared, address).await
     }

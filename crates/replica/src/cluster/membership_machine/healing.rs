@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::clusters::{ClusterPolicy, ClusterStep, RECOVER_AFTER_MS, SeedAnswers, Surroundings};
+use protocol::persistence::Unrestored;
 use protocol::{Member, MemberName, View};
 
 use super::inputs::{Stage, TICK, millis};
@@ -47,10 +48,13 @@ impl Healing {
     pub(super) fn review_seeds(&mut self, known: &Knowledge, has_sessions: bool) {
         self.obstacle = None;
         if known.cluster.view().is_none() {
-            let reached = known.reached_nodes().into_keys().collect();
+            let reached: BTreeSet<MemberName> = known.reached_nodes().into_keys().collect();
             self.obstacle = known.seeds.founding_obstacle(&reached, has_sessions);
             if known.seeds.have_wrong_port(&known.local.address) {
                 self.obstacle = Some(FoundingObstacle::WrongPort);
+            }
+            if known.local.has_foreign_log && !reached.iter().any(|it| brings_sessions(known, it)) {
+                self.obstacle.get_or_insert(FoundingObstacle::ForeignLog);
             }
         }
         if self.obstacle.is_some() {
@@ -172,6 +176,12 @@ impl Healing {
             reached,
         }
     }
+}
+
+/// True if that node has read a log with the keys of this cluster, which therefore are no slip.
+fn brings_sessions(known: &Knowledge, peer: &MemberName) -> bool {
+    known.peers.details(peer).is_some_and(|details| details.may_hold_sessions)
+        || known.peers.log_report(peer).is_some_and(|log| log.unrestored > Unrestored::Nothing)
 }
 
 /// True if this node or a peer knows a snapshot above this node's Raft log: one of a generation that

@@ -23,6 +23,8 @@ pub(crate) struct LocalNode {
     /// Random number of this start of the process.
     pub(crate) start: u64,
     pub(crate) replication: ReplicationSection,
+    /// True if it has started with a log that its keys do not open.
+    pub(crate) has_foreign_log: bool,
 }
 
 /// How far the application has asked this process to go towards its stop.

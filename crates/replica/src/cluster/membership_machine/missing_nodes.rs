@@ -108,7 +108,9 @@ impl MissingNodes {
                     self.seen_at.insert(*address, name.clone());
                     self.listed.insert(name.clone());
                 }
-                Answer::Silent | Answer::Refused(_) if !self.seen_at.contains_key(address) => {
+                Answer::Silent | Answer::Refused(_) | Answer::SameName
+                    if !self.seen_at.contains_key(address) =>
+                {
                     // Behind NAT, or in the other family, it may be an address of a member.
                     let family = answers.keys().filter(|it| it.is_ipv4() == address.is_ipv4());
                     if family.count() > view.members.len() {
@@ -116,7 +118,11 @@ impl MissingNodes {
                         unanswered.insert(*address, since);
                     }
                 }
-                Answer::Node(_) | Answer::Silent | Answer::Refused(_) | Answer::Closed => {}
+                Answer::Node(_)
+                | Answer::Silent
+                | Answer::Refused(_)
+                | Answer::SameName
+                | Answer::Closed => {}
             }
         }
         self.unanswered = unanswered;

@@ -195,14 +195,6 @@ fn waits_for(
         return Some(format!("waiting for the voters to accept this node{why}"));
     }
     let missing = known.seeds.missing().map(|it| format!(" ({it})")).unwrap_or_default();
-    if let copies @ [_, ..] = &*known.seeds.duplicates() {
-        return Some(format!(
-            "{} answers at {}: if these are several processes, issue each node its own \
-             certificate with `replica-node cert node`{missing}",
-            known.local.name,
-            joined(copies),
-        ));
-    }
     let reached = known.reached_nodes();
     let answered = 1 + reached.len();
     let expect = known.config.expect;

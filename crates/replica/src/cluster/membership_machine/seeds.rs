@@ -18,6 +18,8 @@ pub(crate) enum Answer {
     Closed,
     /// A process that is not a node of this cluster, or refuses this one; with cause and remedy.
     Refused(String),
+    /// Another process with the name of this node. There can be no link with it.
+    SameName,
     Node(MemberName),
 }
 
@@ -34,13 +36,17 @@ pub(crate) struct LookupError {
 pub(super) enum FoundingObstacle {
     /// A process at a seed has other credentials, or refuses this node.
     Refused,
+    /// A process at a seed has the name of this node.
+    SameName,
     /// This node answers at a seed, but there is no link with it.
     NoLink(MemberName),
     Unresolved,
-    /// The DNS name that lists this node lists others too, and most of them are silent.
+    /// The DNS name that lists this node lists others too, and at least half of all are silent.
     Silent,
     /// The seeds list the machine of this node and others, and all their ports are closed.
     WrongPort,
+    /// The log of this node has another key, and no node in reach has sessions.
+    ForeignLog,
 }
 
 impl fmt::Display for FoundingObstacle {
@@ -51,6 +57,13 @@ impl fmt::Display for FoundingObstacle {
                  cluster.name, or the earlier certificates. To replace a secret, deploy \
                  \"old,new\", then \"new,old\", then \"new\"; or stop all old nodes, which signs \
                  everybody out",
+            ),
+            Self::SameName => f.write_str("a node with the same name may have the sessions"),
+            Self::ForeignLog => f.write_str(
+                "its log in persistence.dir has another key, or a damaged header. Deploy the \
+                 earlier cluster.secret, cluster.name and session.token_keys. To sign everybody \
+                 out instead, run `replica-node members recover --yes`, or delete sessions.log and \
+                 restart this node",
             ),
             Self::NoLink(name) => write!(
                 f,
@@ -144,7 +157,7 @@ impl Seeds {
     pub(super) fn nodes(&self) -> impl Iterator<Item = (&MemberName, SocketAddr)> {
         self.found.answers.iter().filter_map(|(address, answer)| match answer {
             Answer::Node(name) => Some((name, *address)),
-            Answer::Silent | Answer::Closed | Answer::Refused(_) => None,
+            Answer::Silent | Answer::Closed | Answer::Refused(_) | Answer::SameName => None,
         })
     }
 
@@ -197,6 +210,7 @@ impl Seeds {
         for answer in addresses.values() {
             match answer {
                 Answer::Refused(_) => strangers.push(FoundingObstacle::Refused),
+                Answer::SameName => strangers.push(FoundingObstacle::SameName),
                 Answer::Node(name) if *name != self.own && !reached.contains(name) => {
                     strangers.push(FoundingObstacle::NoLink(name.clone()));
                 }
@@ -214,8 +228,9 @@ impl Seeds {
         }
         let silent =
             self.listed.iter().map(|seed| self.count_silent_peers(seed)).max().unwrap_or(0);
-        let is_outnumbered = if is_alone { silent > 0 } else { silent > 1 + reached.len() };
-        if is_outnumbered && !has_sessions {
+        // Half is not enough: a rollout may start as many new nodes as there are old ones.
+        let is_majority = 1 + reached.len() > silent;
+        if !is_majority && !has_sessions {
             return Some(FoundingObstacle::Silent);
         }
         None
@@ -272,7 +287,7 @@ impl Seeds {
         let is_awaited = |address| match self.found.answers.get(address) {
             None | Some(Answer::Silent) => true,
             Some(Answer::Node(name)) => *name != self.own && !reached.contains(name),
-            Some(Answer::Closed | Answer::Refused(_)) => false,
+            Some(Answer::Closed | Answer::Refused(_) | Answer::SameName) => false,
         };
         let mut resolved = self.remembered.iter().map(|member| self.found.resolved.get(member));
         resolved.any(|addresses| addresses.is_none_or(|it| it.iter().any(is_awaited)))
@@ -293,10 +308,7 @@ impl Seeds {
             answers.contains(&&own) && answers.iter().all(|it| **it == own || is_reached(it))
         };
         let is_pending = addresses.values().any(|answer| **answer == Answer::Silent);
-        if (is_complete(true) || is_complete(false))
-            && !is_pending
-            && self.unresolved().is_empty()
-            && self.duplicates().is_empty()
+        if (is_complete(true) || is_complete(false)) && !is_pending && self.unresolved().is_empty()
         {
             SeedAnswers::All
         } else if reached.is_empty() && is_pending {
@@ -320,6 +332,11 @@ impl Seeds {
             match answer {
                 Answer::Node(_) => {}
                 Answer::Refused(why) => problems.push(why.clone()),
+                Answer::SameName => problems.push(format!(
+                    "another process runs as {} at {address}: give each node its own node.name, or \
+                     its own certificate with `replica-node cert node`",
+                    self.own
+                )),
                 Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
                 Answer::Silent | Answer::Closed => match self.found.causes.get(address) {
                     Some(cause) => by_cause.entry(cause).or_default().push(address),
@@ -346,15 +363,6 @@ impl Seeds {
             problems.push(format!("cannot resolve {names}: check cluster.seeds"));
         }
         (!problems.is_empty()).then(|| problems.join("; "))
-    }
-
-    /// The addresses at which the name of this node answers, if there are several. One process with
-    /// an IPv4 and an IPv6 address does not count.
-    pub(super) fn duplicates(&self) -> Vec<SocketAddr> {
-        let own = Answer::Node(self.own.clone());
-        let named = self.addresses().into_iter().filter(|(_, answer)| **answer == own);
-        let (v4, v6): (Vec<_>, Vec<_>) = named.map(|(at, _)| at).partition(SocketAddr::is_ipv4);
-        [v4, v6].into_iter().find(|addresses| addresses.len() > 1).unwrap_or_default()
     }
 }
 
@@ -393,7 +401,8 @@ mod tests {
         };
         assert_eq!(answers(node("b"), &["b"]), SeedAnswers::All);
         assert_eq!(answers(node("b"), &[]), SeedAnswers::Some, "b may be in a cluster");
-        assert_eq!(answers(node("a"), &[]), SeedAnswers::Some, "a copy of this node");
+        assert_eq!(answers(Answer::SameName, &[]), SeedAnswers::Some);
+        assert_eq!(answers(node("a"), &[]), SeedAnswers::All, "another address of this process");
         assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::Some);
         assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Silent);
         assert_eq!(answers(Answer::Silent, &["c"]), SeedAnswers::Some);
@@ -432,6 +441,7 @@ mod tests {
         assert_eq!(obstacle(node("b"), &["b"], false), None);
         assert_eq!(obstacle(Answer::Silent, &[], false), Some(FoundingObstacle::Silent));
         assert_eq!(obstacle(Answer::Closed, &[], false), None);
+        assert_eq!(obstacle(Answer::SameName, &[], true), Some(FoundingObstacle::SameName));
     }
 
     /// Tests rule no-blind-founding (G11).

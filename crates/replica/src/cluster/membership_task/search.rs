@@ -196,6 +196,7 @@ async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>
     };
     match identified {
         Ok(name) => (Answer::Node(member_name(&name)), None),
+        Err(IdentifyError::SameName { .. }) => (Answer::SameName, None),
         Err(IdentifyError::NoAnswer { .. }) => (Answer::Silent, cause),
         Err(IdentifyError::Dial { .. }) if address.is_ipv6() && endpoint.local_addr().is_ipv4() => {
             let cause = "it is an IPv6 address, and this node listens only on IPv4; correct \

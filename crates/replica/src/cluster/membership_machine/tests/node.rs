@@ -247,7 +247,14 @@ fn local(name: &str) -> LocalNode {
         ack_required: false,
     };
     let address = format!("{name}:1");
-    LocalNode { name: name.into(), address, zone: "".into(), start: START, replication }
+    LocalNode {
+        name: name.into(),
+        address,
+        zone: "".into(),
+        start: START,
+        replication,
+        has_foreign_log: false,
+    }
 }
 
 /// The only voter of the group, or else a node that listens to it.
