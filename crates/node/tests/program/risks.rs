@@ -73,6 +73,7 @@ fn a_drain_succeeds_if_another_member_takes_over() {
 
 /// Tests rule join-with-room (M3). With a copy of every session, each node would be above 90 %.
 #[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_change_of_the_mode_is_refused_without_room() {
     let secret = new_secret();
     let seeds = free_udp_ports(3).unwrap();
@@ -89,18 +90,16 @@ fn a_change_of_the_mode_is_refused_without_room() {
     })
     .unwrap();
     let cart = "x".repeat(40_000);
-    let mut user = 0;
-    wait_until("all nodes are two thirds full", || {
-        for _ in 0..50 {
-            user += 1;
-            // One shard may be full before the others.
-            Client::new().get(http, &format!("/login?user=u{user}&cart={cart}")).unwrap();
-        }
+    for user in 0.. {
+        assert!(user < 5_000, "the nodes do not fill: {}", status());
+        // One shard may be full before the others, and refuse the login.
+        Client::new().get(http, &format!("/login?user=u{user}&cart={cart}")).unwrap();
         let status = status();
         let members = status["members"].as_array().unwrap();
-        members.iter().all(|member| member["bytes"].as_u64() > Some(11 << 20))
-    })
-    .unwrap();
+        if members.iter().all(|member| member["bytes"].as_u64() > Some(11 << 20)) {
+            break;
+        }
+    }
     let refusal = refused(&mut operate(&secret, seeds[0], &["mode", "all-to-all"]));
     assert!(refusal.contains("has no room for more copies"), "{refusal}");
     assert_eq!(status()["backups"], 1);
