@@ -115,6 +115,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "holder-gone", run: members::holder_never_returns },
     Scenario { name: "new-secret", run: risks::new_secret },
     Scenario { name: "new-secret-with-logs", run: risks::new_secret_with_logs },
+    Scenario { name: "first-secret-mistyped", run: risks::first_secret_mistyped },
     Scenario { name: "same-name", run: risks::same_name },
     Scenario { name: "fixed-stranger", run: risks::fixed_stranger },
     Scenario { name: "walled-surge", run: risks::walled_surge },

@@ -71,6 +71,21 @@ pub(super) fn new_secret_with_logs(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
+/// At the first start, the node that must found the cluster begins its log with a wrong secret.
+// Tests rule no-blind-founding (G11).
+pub(super) fn first_secret_mistyped(cluster: &Cluster) -> Result<()> {
+    let nodes = in_turn(cluster, &[2, 3]);
+    cluster.keep_logs();
+    let mistyped = vec![("cluster.secret", format!("{:?}", generate_secret()))];
+    cluster.host(0, |host| host.settings = mistyped);
+    (0..nodes).try_for_each(|node| cluster.start(node))?;
+    sleep(5 * SECOND);
+    cluster.end(&[0], End::Sigterm)?;
+    cluster.host(0, |host| host.settings.clear());
+    cluster.start(0)?;
+    cluster.await_health(HEALS_WITHIN)
+}
+
 /// A new node has the name of the only old one, so the two can have no link.
 // Tests rule no-blind-founding (G11).
 pub(super) fn same_name(cluster: &Cluster) -> Result<()> {

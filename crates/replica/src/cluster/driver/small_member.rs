@@ -19,11 +19,9 @@ impl Driver {
         }
         let profiles = self.member_profiles();
         let Some(own) = profiles.get(&self.options.name).map(|it| it.memory) else { return };
-        // A member that serves keeps the sessions within its limit by its memory pressure.
-        let is_serving = *self.synced.borrow() && !self.is_too_small();
+        // While the sessions fit, the memory pressure of this member keeps them within its limit.
         let is_too_small = profiles.values().any(|member| {
-            own.is_too_small_beside(member.memory)
-                && (!is_serving || member.memory.bytes > own.bytes_max)
+            own.is_too_small_beside(member.memory) && member.memory.bytes > own.bytes_max
         });
         self.with_cluster(|_, _| {
             if self.is_too_small.swap(is_too_small, Ordering::Relaxed) != is_too_small {

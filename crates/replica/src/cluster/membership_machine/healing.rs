@@ -53,7 +53,7 @@ impl Healing {
             if known.seeds.have_wrong_port(&known.local.address) {
                 self.obstacle = Some(FoundingObstacle::WrongPort);
             }
-            if known.local.has_foreign_log && !reached.iter().any(|it| brings_sessions(known, it)) {
+            if known.local.has_foreign_log && !do_peers_confirm_keys(known, &reached) {
                 self.obstacle.get_or_insert(FoundingObstacle::ForeignLog);
             }
         }
@@ -178,10 +178,20 @@ impl Healing {
     }
 }
 
-/// True if that node has read a log with the keys of this cluster, which therefore are no slip.
-fn brings_sessions(known: &Knowledge, peer: &MemberName) -> bool {
-    known.peers.details(peer).is_some_and(|details| details.may_hold_sessions)
-        || known.peers.log_report(peer).is_some_and(|log| log.unrestored > Unrestored::Nothing)
+/// True if the keys of this node are no slip: a peer has read sessions with them, or at least half
+/// of the nodes have no log with other keys. The log of this node is then the odd one.
+fn do_peers_confirm_keys(known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
+    let mut written_logs = 0;
+    for peer in reached {
+        let log = known.peers.log_report(peer);
+        if known.peers.details(peer).is_some_and(|details| details.may_hold_sessions)
+            || log.is_some_and(|log| log.unrestored > Unrestored::Nothing)
+        {
+            return true;
+        }
+        written_logs += usize::from(log.is_some_and(|log| log.is_written));
+    }
+    2 * written_logs > reached.len()
 }
 
 /// True if this node or a peer knows a snapshot above this node's Raft log: one of a generation that

@@ -45,7 +45,7 @@ pub(super) enum FoundingObstacle {
     Silent,
     /// The seeds list the machine of this node and others, and all their ports are closed.
     WrongPort,
-    /// The log of this node has another key, and no node in reach has sessions.
+    /// The log of this node has another key, and the nodes in reach do not confirm its present one.
     ForeignLog,
 }
 
