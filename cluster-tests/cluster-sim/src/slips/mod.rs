@@ -93,7 +93,8 @@ impl Setup {
         let mut bytes = 0;
         if matches!(slip, Slip::ScaleWithoutRoom) {
             cluster.set("limits.memory", "16MiB");
-            bytes = 8 * MIB;
+            // Two survivors of five then get 156 % of their limit. Up to 125 %, they evict no user.
+            bytes = 10 * MIB;
         } else if matches!(slip, Slip::SmallMemory) {
             bytes = 23 * MIB;
         }
