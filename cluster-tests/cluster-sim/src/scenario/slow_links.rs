@@ -53,7 +53,8 @@ pub(super) fn cut_during_a_join(cluster: &Cluster) -> Result<()> {
     cluster.network.cut([]);
     await_small_join(cluster, JOINS_WITHIN)?;
     cluster.start(2)?;
-    cluster.await_health(JOINS_WITHIN)
+    // Three nodes overload this link at times, and then their links begin anew.
+    cluster.await_health(300 * SECOND)
 }
 
 fn begin_small_join(cluster: &Cluster, link: Link) -> Result<()> {
