@@ -17,6 +17,7 @@ mod commit;
 mod confirm;
 mod evict;
 mod forward;
+mod getters;
 mod handoff;
 mod log;
 mod membership;
@@ -31,10 +32,11 @@ use std::collections::VecDeque;
 
 use session::{HybridClock, Incarnation, SessionKey, Time, VersionToken};
 
+pub use self::getters::Lag;
 use crate::cluster::Cluster;
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
-use crate::doubt::{Claim, Doubt, Doubts};
+use crate::doubt::Doubts;
 use crate::ends::{Ends, SessionEnd};
 use crate::event::{Event, Ticket};
 use crate::lanes::{Lanes, barrier, is_barrier};
@@ -42,7 +44,7 @@ use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
 use crate::membership::View;
 use crate::memory::Memory;
-use crate::message::{Commit, Envelope, Lane, MemoryPressure, Message, Transmit};
+use crate::message::{Commit, Envelope, Lane, Message, Transmit};
 use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::persistence::Unrestored;
@@ -55,19 +57,6 @@ use crate::store::Store;
 use crate::unsynced::Unsynced;
 use crate::users::UserLimits;
 use crate::violation::Violation;
-
-/// How much a peer lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lag {
-    /// The peer.
-    pub peer: Incarnation,
-    /// Sessions with changes that it lacks.
-    pub sessions: usize,
-    /// Slots in which it may lack any session.
-    pub slots: usize,
-    /// False while the peer is suspected.
-    pub reachable: bool,
-}
 
 /// One shard of one node.
 ///
@@ -160,144 +149,6 @@ impl Node {
         let mut node = Self::before_join(options);
         node.handle_join(incarnation, jitter_seed, view, now);
         node
-    }
-
-    // --- getters ---
-
-    /// The incarnation of this process.
-    #[must_use]
-    pub const fn incarnation(&self) -> Incarnation {
-        self.cluster.local
-    }
-
-    /// False before the first join, and from a removal until the next join.
-    #[must_use]
-    pub const fn is_member(&self) -> bool {
-        self.cluster.is_member()
-    }
-
-    /// True if this node has caught up since its start: under a fixed view with every member that
-    /// answers, under an agreed view with all that it owns in some layout. This stays true when the
-    /// node becomes an owner of more slots; it asks other owners until it has their data.
-    #[must_use]
-    pub fn is_synced(&self) -> bool {
-        self.cluster.is_synced()
-    }
-
-    /// Number of members that this node still has to catch up with.
-    #[must_use]
-    pub fn sync_pending(&self) -> usize {
-        self.cluster.sync_pending()
-    }
-
-    /// True if this node owns the slot of `key` and has all acknowledged writes to it.
-    #[must_use]
-    pub fn is_authoritative_for(&self, key: SessionKey) -> bool {
-        self.cluster.is_authoritative_for(key)
-    }
-
-    /// True if this node may serve its copies in the slot of `key` without asking another.
-    // Rule confirm-with-next-owner (N4).
-    #[must_use]
-    pub fn serves_alone(&self, key: SessionKey) -> bool {
-        self.cluster.serves_alone(key)
-    }
-
-    /// Why a session that no reachable owner has would be unavailable now, and not lost.
-    #[must_use]
-    pub fn doubt(&self, now: Time) -> Option<Doubt> {
-        self.doubts.about(Claim::SessionLost, &self.cluster, now)
-    }
-
-    /// True if sessions that no owner has may exist in the slot of `key`.
-    // Rule range-reads (N5).
-    #[must_use]
-    pub fn expects_sessions(&self, key: SessionKey, now: Time) -> bool {
-        self.cluster.reachable_newcomers().next().is_some()
-            || self.doubts.awaits_companions(&self.cluster, now)
-            || self.doubts.about(Claim::RangeComplete(key.slot()), &self.cluster, now).is_some()
-    }
-
-    /// Memory pressure of this node.
-    // Rule memory-pressure (M1).
-    #[must_use]
-    pub fn memory_pressure(&self) -> MemoryPressure {
-        self.memory.pressure(&self.store)
-    }
-
-    /// State of this process's clock.
-    #[must_use]
-    pub const fn clock(&self) -> ClockState {
-        self.cluster.clock_state
-    }
-
-    /// The sessions and tombstones of this shard.
-    #[must_use]
-    pub const fn store(&self) -> &Store {
-        &self.store
-    }
-
-    /// Counters since the last join.
-    #[must_use]
-    pub const fn counters(&self) -> &Counters {
-        &self.counters
-    }
-
-    /// The last view in which this process was a member.
-    #[must_use]
-    pub const fn view(&self) -> &View {
-        &self.cluster.view
-    }
-
-    /// How much each other process lacks.
-    pub fn lags(&self) -> impl Iterator<Item = Lag> + '_ {
-        self.outbox.iter().map(|(peer, outbox)| Lag {
-            peer,
-            sessions: outbox.dirty_count(),
-            slots: outbox.slot_count(),
-            reachable: self.cluster.is_reachable(peer),
-        })
-    }
-
-    /// True if no other process is known to lack anything.
-    #[must_use]
-    pub fn is_drained(&self) -> bool {
-        self.outbox.iter().all(|(_, outbox)| outbox.is_clean())
-    }
-
-    /// Numbers of pending reads, pending commits and forwarded commits.
-    #[must_use]
-    pub fn waiting(&self) -> (usize, usize, usize) {
-        (self.pending_reads.len(), self.pending_commits.len(), self.forwarded_commits.len())
-    }
-
-    /// True if this shard owns the slot of `key`, synced or not.
-    #[must_use]
-    pub fn owns(&self, key: SessionKey) -> bool {
-        self.cluster.owns(key)
-    }
-
-    /// The owners of the slot of `key`, most preferred first.
-    #[must_use]
-    pub fn owners(&self, key: SessionKey) -> Vec<Incarnation> {
-        self.cluster.placement.owners(key.slot()).collect()
-    }
-
-    /// True if `peer` may lack changes of the session, according to the outbox.
-    #[must_use]
-    pub fn may_lack(&self, peer: Incarnation, key: SessionKey) -> bool {
-        self.outbox.peer(peer).is_some_and(|outbox| outbox.may_lack(key))
-    }
-
-    /// When another process last left the view, since [`report_ends`](Self::report_ends).
-    #[must_use]
-    pub const fn last_departure(&self) -> Option<Time> {
-        self.ends.last_departure
-    }
-
-    /// The store, for logs and checkers that take its changes.
-    pub fn store_mut(&mut self) -> &mut Store {
-        &mut self.store
     }
 
     // --- inputs ---

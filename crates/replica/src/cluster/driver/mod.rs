@@ -4,10 +4,12 @@
 //! A shard is locked for one call and for draining the output of that call. Encoding, sending and
 //! answering happen after the lock is released, and nothing is awaited under a lock.
 
+mod commands;
 mod create;
 mod doubt;
 mod ended_peers;
 mod ends;
+mod frames;
 #[cfg(feature = "keyspace")]
 mod keys;
 mod log;
@@ -23,24 +25,18 @@ mod surplus;
 mod tick;
 mod time;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use protocol::limits::COMPACT_BYTES_MAX;
 use protocol::persistence::Unrestored;
-use protocol::wire::parts::{self, Assembler, PARTS_VERSION};
-use protocol::wire::{Frame, WireError};
-use protocol::{
-    Commit, CommitOutcome, Doubt, Event, Lane, LivenessEvent, Node, OpenOutcome, Options, StateRef,
-    SurplusGuard, Ticket, Transmit,
-};
-use session::{EndReason, SessionKey, Slot, Time, Tombstone, VersionToken};
+use protocol::wire::Frame;
+use protocol::{Doubt, Event, Lane, LivenessEvent, Node, Options, SurplusGuard, Transmit};
+use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
-use transport::{Endpoint, NodeName, SendError};
+use transport::{Endpoint, NodeName};
 
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
@@ -51,16 +47,16 @@ use self::profiles::Profiles;
 use self::rest::Rest;
 use self::serving::Standing;
 pub(crate) use self::session_events::Report;
-use self::shard::{Output, Pending, Shard};
+use self::shard::{Output, Shard};
 pub(crate) use self::surplus::EVICTED;
 pub(crate) use self::tick::FULL;
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
 use crate::cluster::meters::Meters;
 use crate::cluster::peer_quota::PeerQuota;
-use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
+use crate::cluster::peers::{ClusterState, PeerDirectory};
 use crate::config::Config;
-use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT, SHARDS};
+use crate::limits::SHARDS;
 use crate::persistence::LogControl;
 
 /// All shards of this process and their shared state.
@@ -197,260 +193,6 @@ impl Driver {
         driver
     }
 
-    // --- commands of the application ---
-
-    /// Opens a session for a client with that token. If this process was removed by mistake, the
-    /// request waits until the process is a member again.
-    pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
-        let (opened, is_local) = self.read(key, token).await;
-        match &opened {
-            OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
-            OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
-            OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
-            OpenOutcome::NotFound => self.meters.opens_unknown.count(),
-            OpenOutcome::Unavailable(_) => self.meters.opens_unavailable.count(),
-        }
-        opened
-    }
-
-    /// Why the session has ended, if it has. This does not count as an open.
-    pub(crate) async fn end_reason(&self, key: SessionKey) -> Option<EndReason> {
-        Some(self.tombstone(key).await?.reason)
-    }
-
-    /// The tombstone under `key`, if an owner has one. This does not count as an open.
-    pub(crate) async fn tombstone(&self, key: SessionKey) -> Option<Tombstone> {
-        let (opened, _) = self.read(key, None).await;
-        if let OpenOutcome::Ended(end) = opened { Some(end) } else { None }
-    }
-
-    /// The session, and whether this node has answered without asking another.
-    async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
-        let ask = |deadline| {
-            self.ask(key, |node, ticket, now| node.open(ticket, key, token.clone(), deadline, now))
-        };
-        let pending = self.ask_when_serving(OPEN_TIMEOUT, ask).await;
-        let is_local = matches!(pending, Pending::Answered(_));
-        let doubt = match pending.answer().await {
-            Some(Event::Opened(_, OpenOutcome::Unavailable(doubt))) => doubt,
-            Some(Event::Opened(_, opened)) => return (opened, is_local),
-            _ => Doubt::Joining,
-        };
-        (OpenOutcome::Unavailable(self.note_doubt(doubt)), false)
-    }
-
-    /// Starts a commit at once and returns a future of its outcome. If this process is between two
-    /// memberships, the commit starts when it is a member again.
-    pub(crate) fn commit(
-        self: &Arc<Self>,
-        commit: Commit,
-    ) -> impl Future<Output = CommitOutcome> + use<> {
-        self.commit_within(commit, COMMIT_TIMEOUT)
-    }
-
-    /// The same with another time limit for finding a node that executes the commit.
-    pub(crate) fn commit_within(
-        self: &Arc<Self>,
-        mut commit: Commit,
-        timeout: Duration,
-    ) -> impl Future<Output = CommitOutcome> + use<> {
-        ends::mark_origin(&mut commit);
-        let key = commit.key;
-        let mut commit = Some(commit);
-        let mut pending = self.start_commit(key, &mut commit, timeout);
-        let driver = matches!(pending, Pending::NotServing).then(|| self.clone());
-        async move {
-            if let Some(driver) = driver {
-                let ask = |_| driver.start_commit(key, &mut commit, timeout);
-                // Boxed, so that the future of every other commit stays small.
-                pending = Box::pin(driver.ask_when_serving(timeout, ask)).await;
-            }
-            pending.commit_outcome().await
-        }
-    }
-
-    /// Takes the commit only if a shard does, so that another attempt needs no copy.
-    fn start_commit(
-        &self,
-        key: SessionKey,
-        commit: &mut Option<Commit>,
-        timeout: Duration,
-    ) -> Pending {
-        self.ask_to_write(key, |node, ticket, now| {
-            let commit = commit.take().expect("a commit starts once");
-            node.commit(ticket, commit, now.plus(millis(timeout)), now);
-        })
-    }
-
-    /// Commits without waiting; true if the commit has already taken effect.
-    pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
-        let pending = self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT);
-        matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
-    }
-
-    /// True if this node owns the session `key` and has a copy that may still be used.
-    pub(crate) fn has_live_copy(&self, key: SessionKey) -> bool {
-        let now = self.clock.cluster_time();
-        let is_live = |node: &Node| {
-            let Some(StateRef::Alive(copy)) = node.store().get(key) else { return false };
-            node.owns(key) && !copy.is_idle(now) && !copy.is_past_deadline(now)
-        };
-        self.read_shard(key, is_live) == Some(true)
-    }
-
-    /// True if this node owns the slot of `key`.
-    pub(crate) fn owns(&self, key: SessionKey) -> bool {
-        self.read_shard(key, |node| node.owns(key)) == Some(true)
-    }
-
-    /// Runs a write command, unless this node refuses writes.
-    fn ask_to_write(
-        &self,
-        key: SessionKey,
-        command: impl FnOnce(&mut Node, Ticket, Time),
-    ) -> Pending {
-        if self.majority.refuses()
-            && let Some(doubt) = self.majority.doubt()
-        {
-            return Pending::Refused(doubt);
-        }
-        self.ask(key, command)
-    }
-
-    /// Runs a command on one shard. The answer is available at once or arrives later.
-    fn ask(&self, key: SessionKey, command: impl FnOnce(&mut Node, Ticket, Time)) -> Pending {
-        let mut output = Output::default();
-        let pending = {
-            let mut shard = self.shards[shard_of(key)].lock();
-            // `close` relies on this check under the lock.
-            if self.is_closed() {
-                return Pending::Refused(Doubt::Draining);
-            }
-            if self.holds_requests() || !shard.node.is_member() {
-                return Pending::NotServing;
-            }
-            let now = self.clock.now();
-            shard.tickets += 1;
-            let ticket = Ticket(shard.tickets);
-            command(&mut shard.node, ticket, now);
-            shard.drain(&mut output, now);
-            match output.own.take() {
-                Some(answer) => Pending::Answered(answer),
-                None => Pending::Waiting(shard.wait(ticket)),
-            }
-        };
-        self.dispatch(&mut output);
-        pending
-    }
-
-    /// Refuses further commands of the application. When this returns, the shards contain every
-    /// write that was accepted, so that a flush finds all of them.
-    pub(crate) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        // Commands check the flag under the lock of their shard. Once each lock was free, every
-        // command that found the flag unset has written to its shard.
-        self.call_all(|node, _| node.abandon_requests());
-    }
-
-    pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Relaxed)
-    }
-
-    // --- incoming frames ---
-
-    /// Dispatches a frame of a peer. `cargo x bench gate` finds this function by its name.
-    #[inline(never)]
-    pub(crate) fn handle_frame(&self, peer: &NodeName, lane: transport::Lane, bytes: &[u8]) {
-        self.handle_decoded(peer, lane, Frame::decode(bytes));
-    }
-
-    /// Takes a part of a long message. `earlier` has the parts before it on that lane.
-    pub(crate) fn handle_part(
-        &self,
-        peer: &NodeName,
-        lane: transport::Lane,
-        earlier: &mut Assembler,
-        part: &[u8],
-    ) {
-        if self.peers.sender(peer).is_none() {
-            self.meters.frames_of_strangers.count();
-            earlier.drop_part(part);
-        } else if let Some(decoded) = earlier.handle_part(part).transpose() {
-            self.handle_decoded(peer, lane, decoded.map(Frame::Envelope));
-        }
-    }
-
-    fn handle_decoded(
-        &self,
-        peer: &NodeName,
-        lane: transport::Lane,
-        decoded: Result<Frame, WireError>,
-    ) {
-        match (decoded, lane) {
-            (Ok(Frame::Heartbeat(beat)), transport::Lane::Control) => {
-                let name = member_name(peer);
-                self.with_cluster(|cluster, now| {
-                    cluster.liveness.handle_heartbeat(&name, beat, now);
-                    self.take_time(peer, beat.sent);
-                    self.rest.handle_heartbeat(beat.sent, now);
-                });
-            }
-            (Ok(Frame::Envelope(envelope)), transport::Lane::Live | transport::Lane::Bulk)
-                if envelope.shard < SHARDS =>
-            {
-                let Some(incarnation) = self.peers.sender(peer) else {
-                    // The peer is not a member, or this node does not know yet that it is one.
-                    self.meters.frames_of_strangers.count();
-                    return;
-                };
-                if lane == transport::Lane::Bulk {
-                    return self.handle_repair_message(incarnation, envelope);
-                }
-                let shard = usize::from(envelope.shard);
-                self.call_shard(shard, |node, now| node.handle_message(incarnation, envelope, now));
-            }
-            (Ok(Frame::Profile(profile)), transport::Lane::Control) => {
-                self.handle_profile(peer, *profile);
-            }
-            (Ok(Frame::MembershipMessage(message)), transport::Lane::Control)
-                if self.membership_events.is_some() =>
-            {
-                // Counts as a sign of life if the peer is a member.
-                let _ = self.peers.sender(peer);
-                self.queue_membership_message(peer, message);
-            }
-            #[cfg_attr(
-                not(feature = "keyspace"),
-                expect(unused_variables, reason = "no subscribers")
-            )]
-            (Ok(Frame::Publication(publication)), transport::Lane::Bulk) => {
-                #[cfg(feature = "keyspace")]
-                if self.peers.sender(peer).is_some() {
-                    self.deliver(&publication);
-                }
-            }
-            (
-                Ok(
-                    Frame::Heartbeat(_)
-                    | Frame::Envelope(_)
-                    | Frame::MembershipMessage(_)
-                    | Frame::Publication(_)
-                    | Frame::Profile(_),
-                ),
-                _,
-            ) => {
-                self.meters.frames_undecodable.count();
-                self.endpoint
-                    .disconnect(peer, "it sent a frame on the wrong lane or for an unknown shard");
-            }
-            (Err(error), _) => {
-                self.meters.frames_undecodable.count();
-                tracing::error!("{peer}: {error}; disconnecting");
-                self.endpoint.disconnect(peer, &error.to_string());
-            }
-        }
-    }
-
     // --- getters ---
 
     /// True once all shards have caught up with the other members.
@@ -579,45 +321,6 @@ impl Driver {
             // `drain` passes answers to their requests. `handle_view` already knows of a removal.
             Event::Opened(..) | Event::Committed(..) | Event::RangeRead(..) | Event::Removed => {}
         }
-    }
-
-    /// Returns false if the frame was dropped. Callers need no retry: the protocol repeats requests
-    /// and extracts deltas again.
-    fn send(&self, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
-        self.send_in(self.peers.version_for(peer), peer, lane, frame)
-    }
-
-    /// The same in this wire version.
-    fn send_in(&self, version: u8, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
-        thread_local! {
-            static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-        }
-        let (sent, bytes) = BUFFER.with_borrow_mut(|buffer| {
-            frame.encode_into(version, buffer);
-            let sent =
-                if parts::needs_parts(buffer) && self.peers.common_version(peer) >= PARTS_VERSION {
-                    self.endpoint.try_send_all(peer, lane, &parts::split(buffer))
-                } else {
-                    self.endpoint.try_send_slice(peer, lane, buffer)
-                };
-            let bytes = buffer.len();
-            buffer.clear();
-            buffer.shrink_to(COMPACT_BYTES_MAX);
-            (sent, bytes)
-        });
-        match sent {
-            Ok(()) => {}
-            Err(SendError::Full) => self.meters.sends_full.count(),
-            Err(SendError::NotConnected) => self.meters.sends_unlinked.count(),
-            Err(SendError::TooLarge) => {
-                self.meters.sends_too_large.count();
-                tracing::error!(
-                    "a message of {bytes} bytes is too long for {peer}: upgrade that node if it has \
-                     an earlier release, or else delete the key that has grown to this size"
-                );
-            }
-        }
-        sent.is_ok()
     }
 }
 

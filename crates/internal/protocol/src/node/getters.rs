@@ -1,0 +1,162 @@
+//! What the driver and the checkers can ask a shard.
+
+use session::{Incarnation, SessionKey, Time};
+
+use super::Node;
+use crate::counters::Counters;
+use crate::doubt::{Claim, Doubt};
+use crate::liveness::ClockState;
+use crate::membership::View;
+use crate::message::MemoryPressure;
+use crate::store::Store;
+
+/// How much a peer lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lag {
+    /// The peer.
+    pub peer: Incarnation,
+    /// Sessions with changes that it lacks.
+    pub sessions: usize,
+    /// Slots in which it may lack any session.
+    pub slots: usize,
+    /// False while the peer is suspected.
+    pub reachable: bool,
+}
+
+impl Node {
+    /// The incarnation of this process.
+    #[must_use]
+    pub const fn incarnation(&self) -> Incarnation {
+        self.cluster.local
+    }
+
+    /// False before the first join, and from a removal until the next join.
+    #[must_use]
+    pub const fn is_member(&self) -> bool {
+        self.cluster.is_member()
+    }
+
+    /// True if this node has caught up since its start: under a fixed view with every member that
+    /// answers, under an agreed view with all that it owns in some layout. This stays true when the
+    /// node becomes an owner of more slots; it asks other owners until it has their data.
+    #[must_use]
+    pub fn is_synced(&self) -> bool {
+        self.cluster.is_synced()
+    }
+
+    /// Number of members that this node still has to catch up with.
+    #[must_use]
+    pub fn sync_pending(&self) -> usize {
+        self.cluster.sync_pending()
+    }
+
+    /// True if this node owns the slot of `key` and has all acknowledged writes to it.
+    #[must_use]
+    pub fn is_authoritative_for(&self, key: SessionKey) -> bool {
+        self.cluster.is_authoritative_for(key)
+    }
+
+    /// True if this node may serve its copies in the slot of `key` without asking another.
+    // Rule confirm-with-next-owner (N4).
+    #[must_use]
+    pub fn serves_alone(&self, key: SessionKey) -> bool {
+        self.cluster.serves_alone(key)
+    }
+
+    /// Why a session that no reachable owner has would be unavailable now, and not lost.
+    #[must_use]
+    pub fn doubt(&self, now: Time) -> Option<Doubt> {
+        self.doubts.about(Claim::SessionLost, &self.cluster, now)
+    }
+
+    /// True if sessions that no owner has may exist in the slot of `key`.
+    // Rule range-reads (N5).
+    #[must_use]
+    pub fn expects_sessions(&self, key: SessionKey, now: Time) -> bool {
+        self.cluster.reachable_newcomers().next().is_some()
+            || self.doubts.awaits_companions(&self.cluster, now)
+            || self.doubts.about(Claim::RangeComplete(key.slot()), &self.cluster, now).is_some()
+    }
+
+    /// Memory pressure of this node.
+    // Rule memory-pressure (M1).
+    #[must_use]
+    pub fn memory_pressure(&self) -> MemoryPressure {
+        self.memory.pressure(&self.store)
+    }
+
+    /// State of this process's clock.
+    #[must_use]
+    pub const fn clock(&self) -> ClockState {
+        self.cluster.clock_state
+    }
+
+    /// The sessions and tombstones of this shard.
+    #[must_use]
+    pub const fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Counters since the last join.
+    #[must_use]
+    pub const fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// The last view in which this process was a member.
+    #[must_use]
+    pub const fn view(&self) -> &View {
+        &self.cluster.view
+    }
+
+    /// How much each other process lacks.
+    pub fn lags(&self) -> impl Iterator<Item = Lag> + '_ {
+        self.outbox.iter().map(|(peer, outbox)| Lag {
+            peer,
+            sessions: outbox.dirty_count(),
+            slots: outbox.slot_count(),
+            reachable: self.cluster.is_reachable(peer),
+        })
+    }
+
+    /// True if no other process is known to lack anything.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.outbox.iter().all(|(_, outbox)| outbox.is_clean())
+    }
+
+    /// Numbers of pending reads, pending commits and forwarded commits.
+    #[must_use]
+    pub fn waiting(&self) -> (usize, usize, usize) {
+        (self.pending_reads.len(), self.pending_commits.len(), self.forwarded_commits.len())
+    }
+
+    /// True if this shard owns the slot of `key`, synced or not.
+    #[must_use]
+    pub fn owns(&self, key: SessionKey) -> bool {
+        self.cluster.owns(key)
+    }
+
+    /// The owners of the slot of `key`, most preferred first.
+    #[must_use]
+    pub fn owners(&self, key: SessionKey) -> Vec<Incarnation> {
+        self.cluster.placement.owners(key.slot()).collect()
+    }
+
+    /// True if `peer` may lack changes of the session, according to the outbox.
+    #[must_use]
+    pub fn may_lack(&self, peer: Incarnation, key: SessionKey) -> bool {
+        self.outbox.peer(peer).is_some_and(|outbox| outbox.may_lack(key))
+    }
+
+    /// When another process last left the view, since [`report_ends`](Self::report_ends).
+    #[must_use]
+    pub const fn last_departure(&self) -> Option<Time> {
+        self.ends.last_departure
+    }
+
+    /// The store, for logs and checkers that take its changes.
+    pub fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
+    }
+}

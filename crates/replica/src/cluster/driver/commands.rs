@@ -1,0 +1,175 @@
+//! Passes the opens and commits of the application to their shards, and returns the answers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use protocol::{Commit, CommitOutcome, Doubt, Event, Node, OpenOutcome, StateRef, Ticket};
+use session::{EndReason, SessionKey, Time, Tombstone, VersionToken};
+
+use super::shard::{Output, Pending};
+use super::{Driver, ends, millis, shard_of};
+use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT};
+
+impl Driver {
+    /// Opens a session for a client with that token. If this process was removed by mistake, the
+    /// request waits until the process is a member again.
+    pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
+        let (opened, is_local) = self.read(key, token).await;
+        match &opened {
+            OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
+            OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
+            OpenOutcome::Ended(_) => self.meters.opens_ended.count(),
+            OpenOutcome::NotFound => self.meters.opens_unknown.count(),
+            OpenOutcome::Unavailable(_) => self.meters.opens_unavailable.count(),
+        }
+        opened
+    }
+
+    /// Why the session has ended, if it has. This does not count as an open.
+    pub(crate) async fn end_reason(&self, key: SessionKey) -> Option<EndReason> {
+        Some(self.tombstone(key).await?.reason)
+    }
+
+    /// The tombstone under `key`, if an owner has one. This does not count as an open.
+    pub(crate) async fn tombstone(&self, key: SessionKey) -> Option<Tombstone> {
+        let (opened, _) = self.read(key, None).await;
+        if let OpenOutcome::Ended(end) = opened { Some(end) } else { None }
+    }
+
+    /// The session, and whether this node has answered without asking another.
+    async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
+        let ask = |deadline| {
+            self.ask(key, |node, ticket, now| node.open(ticket, key, token.clone(), deadline, now))
+        };
+        let pending = self.ask_when_serving(OPEN_TIMEOUT, ask).await;
+        let is_local = matches!(pending, Pending::Answered(_));
+        let doubt = match pending.answer().await {
+            Some(Event::Opened(_, OpenOutcome::Unavailable(doubt))) => doubt,
+            Some(Event::Opened(_, opened)) => return (opened, is_local),
+            _ => Doubt::Joining,
+        };
+        (OpenOutcome::Unavailable(self.note_doubt(doubt)), false)
+    }
+
+    /// Starts a commit at once and returns a future of its outcome. If this process is between two
+    /// memberships, the commit starts when it is a member again.
+    pub(crate) fn commit(
+        self: &Arc<Self>,
+        commit: Commit,
+    ) -> impl Future<Output = CommitOutcome> + use<> {
+        self.commit_within(commit, COMMIT_TIMEOUT)
+    }
+
+    /// The same with another time limit for finding a node that executes the commit.
+    pub(crate) fn commit_within(
+        self: &Arc<Self>,
+        mut commit: Commit,
+        timeout: Duration,
+    ) -> impl Future<Output = CommitOutcome> + use<> {
+        ends::mark_origin(&mut commit);
+        let key = commit.key;
+        let mut commit = Some(commit);
+        let mut pending = self.start_commit(key, &mut commit, timeout);
+        let driver = matches!(pending, Pending::NotServing).then(|| self.clone());
+        async move {
+            if let Some(driver) = driver {
+                let ask = |_| driver.start_commit(key, &mut commit, timeout);
+                // Boxed, so that the future of every other commit stays small.
+                pending = Box::pin(driver.ask_when_serving(timeout, ask)).await;
+            }
+            pending.commit_outcome().await
+        }
+    }
+
+    /// Takes the commit only if a shard does, so that another attempt needs no copy.
+    fn start_commit(
+        &self,
+        key: SessionKey,
+        commit: &mut Option<Commit>,
+        timeout: Duration,
+    ) -> Pending {
+        self.ask_to_write(key, |node, ticket, now| {
+            let commit = commit.take().expect("a commit starts once");
+            node.commit(ticket, commit, now.plus(millis(timeout)), now);
+        })
+    }
+
+    /// Commits without waiting; true if the commit has already taken effect.
+    pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
+        let pending = self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT);
+        matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
+    }
+
+    /// True if this node owns the session `key` and has a copy that may still be used.
+    pub(crate) fn has_live_copy(&self, key: SessionKey) -> bool {
+        let now = self.clock.cluster_time();
+        let is_live = |node: &Node| {
+            let Some(StateRef::Alive(copy)) = node.store().get(key) else { return false };
+            node.owns(key) && !copy.is_idle(now) && !copy.is_past_deadline(now)
+        };
+        self.read_shard(key, is_live) == Some(true)
+    }
+
+    /// True if this node owns the slot of `key`.
+    pub(crate) fn owns(&self, key: SessionKey) -> bool {
+        self.read_shard(key, |node| node.owns(key)) == Some(true)
+    }
+
+    /// Runs a write command, unless this node refuses writes.
+    pub(super) fn ask_to_write(
+        &self,
+        key: SessionKey,
+        command: impl FnOnce(&mut Node, Ticket, Time),
+    ) -> Pending {
+        if self.majority.refuses()
+            && let Some(doubt) = self.majority.doubt()
+        {
+            return Pending::Refused(doubt);
+        }
+        self.ask(key, command)
+    }
+
+    /// Runs a command on one shard. The answer is available at once or arrives later.
+    pub(super) fn ask(
+        &self,
+        key: SessionKey,
+        command: impl FnOnce(&mut Node, Ticket, Time),
+    ) -> Pending {
+        let mut output = Output::default();
+        let pending = {
+            let mut shard = self.shards[shard_of(key)].lock();
+            // `close` relies on this check under the lock.
+            if self.is_closed() {
+                return Pending::Refused(Doubt::Draining);
+            }
+            if self.holds_requests() || !shard.node.is_member() {
+                return Pending::NotServing;
+            }
+            let now = self.clock.now();
+            shard.tickets += 1;
+            let ticket = Ticket(shard.tickets);
+            command(&mut shard.node, ticket, now);
+            shard.drain(&mut output, now);
+            match output.own.take() {
+                Some(answer) => Pending::Answered(answer),
+                None => Pending::Waiting(shard.wait(ticket)),
+            }
+        };
+        self.dispatch(&mut output);
+        pending
+    }
+
+    /// Refuses further commands of the application. When this returns, the shards contain every
+    /// write that was accepted, so that a flush finds all of them.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        // Commands check the flag under the lock of their shard. Once each lock was free, every
+        // command that found the flag unset has written to its shard.
+        self.call_all(|node, _| node.abandon_requests());
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+}
