@@ -9,7 +9,8 @@ use anyhow::{Result, bail};
 /// Default time limit. Reached only if something is wrong.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Many conditions ask a node for its status, which takes milliseconds without optimisation.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls until there is a result.
 pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> Result<T> {

@@ -13,10 +13,7 @@ use crate::client::Client;
 use crate::wait::{TIMEOUT, wait_for_within};
 
 /// Pause between two polls for each node, because each poll costs the nodes something.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-
-/// The same for nodes under load.
-const POLL_INTERVAL_UNDER_LOAD: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Time limit for full copies. Members are removed one after another.
 const FULL_COPIES_TIMEOUT: Duration = Duration::from_secs(180);
@@ -85,7 +82,7 @@ pub trait Nodes {
 
     /// Waits for [`has_full_copies`](Self::has_full_copies).
     fn wait_for_full_copies(&self) -> Result<()> {
-        let interval = self.poll_interval(POLL_INTERVAL_UNDER_LOAD);
+        let interval = self.poll_interval();
         let poll = || self.has_full_copies().then_some(());
         wait_for_within("all owners have full copies", FULL_COPIES_TIMEOUT, interval, poll)
             .with_context(|| self.describe())
@@ -132,12 +129,12 @@ pub trait Nodes {
 
     /// Waits for a condition on all nodes.
     fn wait_until(&self, what: &str, mut condition: impl FnMut() -> bool) -> Result<()> {
-        let interval = self.poll_interval(POLL_INTERVAL);
+        let interval = self.poll_interval();
         wait_for_within(what, TIMEOUT, interval, || condition().then_some(()))
     }
 
-    fn poll_interval(&self, per_node: Duration) -> Duration {
-        per_node * self.addresses().node_count() as u32
+    fn poll_interval(&self) -> Duration {
+        POLL_INTERVAL * self.addresses().node_count() as u32
     }
 
     /// The membership as each running node sees it, for error messages.

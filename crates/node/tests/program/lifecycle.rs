@@ -19,12 +19,10 @@ fn the_version_includes_the_wire_version() {
 }
 
 #[test]
+#[ignore = "needs git and a clone; `cargo x ci --tests` runs it"]
 fn the_version_names_the_commit() {
-    let head = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output();
-    let Some(head) = head.ok().filter(|head| head.status.success()) else {
-        eprintln!("NOT checked: this source is not in a git repository");
-        return;
-    };
+    let head = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().unwrap();
+    assert!(head.status.success(), "this source is not in a git repository");
     let commit = format!("(commit {}", String::from_utf8(head.stdout).unwrap().trim());
     for version in [run_ok(["--version"]), run_ok(["run", "--version"])] {
         assert!(version.contains(&commit), "no {commit:?} in {version:?}");

@@ -8,7 +8,7 @@ use replica::Replica;
 use replica::testing::{Browser, cluster};
 use replica_stores::ReplicaStore;
 use serde_json::Value;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, sleep};
 use tower_sessions::cookie::time::{Duration, OffsetDateTime};
 use tower_sessions::session::{Id, Record};
 use tower_sessions::{Session, SessionStore};
@@ -88,13 +88,13 @@ async fn a_deleted_session_is_gone() {
 #[tokio::test]
 async fn a_session_expires_when_the_application_says() {
     let (app, mut browser) = start().await;
-    ok(&mut browser, &app, "/expire?seconds=1").await;
+    ok(&mut browser, &app, "/expire?seconds=600").await;
     assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");
+    ok(&mut browser, &app, "/expire?seconds=1").await;
     let deadline = Instant::now() + std::time::Duration::from_secs(20);
-    let mut ticks = interval(std::time::Duration::from_millis(10));
     while ok(&mut browser, &app, "/get?name=a").await == "1" {
         assert!(Instant::now() < deadline, "the session did not expire");
-        ticks.tick().await;
+        sleep(std::time::Duration::from_millis(10)).await;
     }
 }
 

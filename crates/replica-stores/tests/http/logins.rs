@@ -12,7 +12,7 @@ use replica::Replica;
 use replica::operate::PortKeys;
 use replica::testing::{Browser, cluster};
 use replica_stores::ReplicaStore;
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep};
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::{Session, SessionManagerLayer};
 
@@ -65,10 +65,9 @@ async fn during(site: &Site, slow: impl Future<Output = Answer>, meanwhile: impl
 
 async fn until_signed_out(jar: &Jar, site: &Site) {
     let deadline = Instant::now() + std::time::Duration::from_secs(30);
-    let mut ticks = interval(std::time::Duration::from_millis(20));
     while jar.clone().ok(site, "/get:user").await != "-" {
         assert!(Instant::now() < deadline, "the user is still signed in");
-        ticks.tick().await;
+        sleep(std::time::Duration::from_millis(20)).await;
     }
 }
 

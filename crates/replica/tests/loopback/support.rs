@@ -17,6 +17,10 @@ use tokio::task::JoinHandle;
 /// Far longer than any step of these tests takes.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
+/// The nodes share a thread with the test, and run in this pause. A `tokio::time::interval` would
+/// make no pause once a condition takes longer than its period.
+const POLL_PAUSE: Duration = Duration::from_millis(10);
+
 pub(crate) const MONTH: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 pub(crate) const COUNT: Counter = Counter::new("count");
@@ -33,10 +37,9 @@ pub(crate) const CROSS_SITE: (&str, &str) = ("sec-fetch-site", "cross-site");
 /// Waits for a condition. The test fails if it does not hold in time.
 pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;
-    let mut polls = tokio::time::interval(Duration::from_millis(2));
     while !holds() {
         assert!(tokio::time::Instant::now() < deadline, "no success in {TIME_LIMIT:?}: {what}");
-        polls.tick().await;
+        tokio::time::sleep(POLL_PAUSE).await;
     }
 }
 
@@ -45,7 +48,7 @@ pub(crate) async fn until_user_has(node: &Replica, user: &str, count: usize) {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;
     while node.sessions_of(user).await.unwrap().len() != count {
         assert!(tokio::time::Instant::now() < deadline, "{user}: expected {count} sessions");
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        tokio::time::sleep(POLL_PAUSE).await;
     }
 }
 

@@ -125,7 +125,7 @@ async fn a_request_that_the_program_drops_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_is_not_answered_in_time_fails() {
     let cluster = Cluster::new("c1");
-    let short = |limits: &mut Limits| limits.operator_deadline = Duration::from_millis(300);
+    let short = |limits: &mut Limits| limits.operator_deadline = Duration::from_secs(1);
     let (node, mut operators) = node_with(&cluster, short);
     let operator = connect(&node, &ann(&cluster)).await;
     let (outcome, late) = tokio::join!(operator.request("slow".into()), next(&mut operators));
@@ -186,7 +186,7 @@ async fn a_cancelled_request_releases_its_slot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_who_does_not_read_the_answer_is_not_waited_for() {
     let cluster = Cluster::new("c1");
-    let short = |limits: &mut Limits| limits.operator_deadline = Duration::from_millis(200);
+    let short = |limits: &mut Limits| limits.operator_deadline = Duration::from_secs(1);
     let (node, mut operators) = node_with(&cluster, short);
     let connection = hostile(&cluster, &node).await;
     // Exceeds the flow control window, so that the node cannot send all of it.

@@ -7,7 +7,7 @@ use transport::hostile::{HostileConnection, HostileLink, decode_any, stream_head
 use transport::issue::CertAndKey;
 use transport::{Counters, DownReason, EndpointConfig, FrameViolation, Lane, Limits, Refusal};
 
-use crate::support::{Cluster, Node, TIME_LIMIT, limits, node_name, short_connect_timeout};
+use crate::support::{Cluster, Node, TIME_LIMIT, limits, node_name, tolerable_connect_timeout};
 
 /// A node, and the certificate of its only peer.
 fn node_and_peer(change: impl FnOnce(&mut EndpointConfig)) -> (Node, CertAndKey) {
@@ -105,7 +105,7 @@ async fn a_wrong_first_message_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_handshake_times_out() {
-    let (node, peer) = node_and_peer(short_connect_timeout);
+    let (node, peer) = node_and_peer(tolerable_connect_timeout);
     let connection = node.connect_as(&peer).await;
     timeout(TIME_LIMIT, connection.closed()).await.unwrap();
     node.counted(|counters| counters.refused(Refusal::Slow) == 1).await;
@@ -113,7 +113,7 @@ async fn a_silent_handshake_times_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unpaired_connections_are_limited_and_time_out() {
-    let (node, peer) = node_and_peer(short_connect_timeout);
+    let (node, peer) = node_and_peer(tolerable_connect_timeout);
     let mut connections = Vec::new();
     for link in 1..=12 {
         let connection = node.connect_as(&peer).await;

@@ -5,7 +5,7 @@ use transport::{DownReason, Lane, PeerStatus, Refusal, SendError};
 
 use crate::support::{
     Cluster, NOWHERE, Node, ORDERS, TIME_LIMIT, assert_frames_pass, assert_one_link, both_up,
-    short_connect_timeout, until,
+    tolerable_connect_timeout, until,
 };
 
 fn host(cluster: &Cluster, name: &str) -> Node {
@@ -140,7 +140,7 @@ async fn an_unpaired_connection_of_a_stranger_is_forgotten() {
     let cluster = Cluster::new("c1");
     let mut host = cluster.start_with("n1", |config| {
         config.strangers_max = 1;
-        short_connect_timeout(config);
+        tolerable_connect_timeout(config);
     });
     let stranger = cluster.certificate("n2");
     let unpaired = host.connect_as(&stranger).await;

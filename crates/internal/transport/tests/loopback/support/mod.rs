@@ -58,6 +58,11 @@ pub fn short_connect_timeout(config: &mut EndpointConfig) {
     config.limits.connect_timeout = Duration::from_millis(100);
 }
 
+/// A timeout that a test waits for, but only after a handshake that must succeed on a busy machine.
+pub fn tolerable_connect_timeout(config: &mut EndpointConfig) {
+    config.limits.connect_timeout = Duration::from_secs(2);
+}
+
 /// A bound socket that never answers, so that no other process has its port.
 pub fn silent_socket() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind(LOOPBACK).unwrap();
@@ -308,9 +313,8 @@ pub fn assert_one_link(nodes: [&Node; 2]) {
 /// Waits for a condition that causes no event.
 pub async fn until(condition: impl Fn() -> bool) {
     let poll = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(2));
         while !condition() {
-            ticks.tick().await;
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
     timeout(TIME_LIMIT, poll).await.expect("timed out waiting for the condition");
