@@ -10,9 +10,7 @@ use replica::{Config, Health, RefreshError, Replica};
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
-use crate::support::{
-    BrowserExt as _, ID, MONTH, app, signed_in, until, until_health_says, visited,
-};
+use crate::support::{BrowserExt as _, ID, MONTH, app, until, until_health_says, visited};
 
 const LOGS: &str = "persistence.dir = 'logs'\n";
 const BACKUPS: &str = "replication = { mode = 'primary-backup', backups = 1 }\n";
@@ -184,7 +182,7 @@ async fn a_node_whose_disk_hangs_signs_users_in_hands_over_and_stops() {
 
     let mut ada = visited(cluster.app(1), "/incr").await;
     ada.ok(cluster.app(1), "/login?user=ada").await;
-    let bob = signed_in(cluster.node(1), "bob").await;
+    let bob = crate::support::signed_in(cluster.node(1), "bob").await;
     bob.sign_out();
     assert!(bob.save().await.is_err(), "this logout is on no disk");
 
