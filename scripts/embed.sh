@@ -304,7 +304,8 @@ fi
 echo "== a project in an empty folder"
 # A separate target folder, because the profiles of the workspace do not apply to this project. It is
 # inside the workspace's folder, so that the next run can reuse it.
-export CARGO_TERM_QUIET=true CARGO_PROFILE_DEV_DEBUG=0 CARGO_TARGET_DIR="${programs%/debug}/embed"
+export CARGO_TERM_QUIET=true CARGO_TARGET_DIR="${programs%/debug}/embed"
+export CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
 add_dependencies README.md "--git REPOSITORY replica-sessions"
 ln -s "$CARGO_TARGET_DIR" target
 block docs/operate/monitoring.md metrics_routes >metrics.rs
