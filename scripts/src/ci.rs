@@ -1,4 +1,4 @@
-//! `cargo x ci` runs all checks except the tests, `--tests` the tests that `cargo test` ignores, and
+//! `cargo x ci` runs all checks except the tests, `--tests` those that `cargo test` leaves out, and
 //! `--long` the long runs. `cargo x fix` applies automatic corrections. A step that cannot run is
 //! reported as skipped, and never counts as passed.
 
@@ -40,13 +40,14 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("advisories", advisories),
 ];
 
-/// The tests that `cargo test` ignores, because they are long or need another program.
+/// The tests that `cargo test` leaves out, because they are long or need another program.
 pub(crate) const TEST_STEPS: &[(&str, Step)] = &[
     ("real-time", |workspace| {
         // Cargo would build the dependencies again for a selection without the simulators.
         let others = "--skip explorer:: --skip flood:: --skip storms:: --skip a_seed_repeats_a_run";
         cargo(workspace, &format!("test --workspace --tests --no-fail-fast -- --ignored {others}"))
     }),
+    ("processes", |workspace| cargo(workspace, "test --workspace --test cluster")),
     ("simulated", |workspace| {
         let tests = "--test simulator --test runs --no-fail-fast -- --ignored --skip five_million";
         cargo(workspace, &format!("test {SIMULATORS} {tests}"))
@@ -186,10 +187,17 @@ fn chart(workspace: &Workspace) -> Result<Outcome> {
     Ok(passed_if(status(&mut workspace.command("bash", &["scripts/chart.sh"]))?.success()))
 }
 
-/// Compiles programs of the second workspace, into the target folder of this one.
+/// Checks the format of the second workspace, and runs clippy on some of its programs, in the target
+/// folder of this one.
 fn check_comparisons(workspace: &Workspace, packages: &str) -> Result<Outcome> {
     let manifest = "--manifest-path=cluster-tests/comparisons/Cargo.toml";
-    cargo(workspace, &format!("check --locked {manifest} --target-dir=target {packages}"))
+    if cargo(workspace, &format!("fmt --all --check {manifest}"))? == Outcome::Failed {
+        return Ok(Outcome::Failed);
+    }
+    let target = env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let arguments = ["clippy", "--locked", manifest, packages, "--", "-D", "warnings"];
+    let mut clippy = workspace.command("cargo", &arguments);
+    Ok(passed_if(status(clippy.env("CARGO_TARGET_DIR", target))?.success()))
 }
 
 /// Packs the crates that are published.

@@ -30,7 +30,7 @@ enum Task {
         /// Runs the long simulations and fault tests instead, which take several hours.
         #[arg(long)]
         long: bool,
-        /// Runs the tests that `cargo test` ignores instead.
+        /// Runs the tests that `cargo test` leaves out instead.
         #[arg(long, conflicts_with = "long")]
         tests: bool,
         /// Runs only these steps, by their names in the table of results.

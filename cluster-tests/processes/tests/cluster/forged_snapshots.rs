@@ -105,7 +105,6 @@ impl AttackedCluster {
 
 /// A node without a leader believes any peer.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_false_snapshot_that_arrives_while_the_voters_hang_does_not_outlive_the_revocation() {
     let mut test = AttackedCluster::start(3, Attack::FalseSnapshots);
     test.check_every_node_refuses();
@@ -127,31 +126,26 @@ fn follow_and_heal(list: ForgedList) {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_forged_member_does_not_outlive_the_revocation() {
     follow_and_heal(ForgedList::WithGhost);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_list_that_replaces_all_processes_does_not_outlive_the_revocation() {
     follow_and_heal(ForgedList::OtherProcesses);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_forged_wire_version_does_not_outlive_the_revocation() {
     follow_and_heal(ForgedList::UnknownVersion);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn forged_departures_do_not_outlive_the_revocation() {
     follow_and_heal(ForgedList::AllLeaving);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_cluster_outbids_a_smaller_list_of_the_largest_generation() {
     let forgery = Forgery::of_largest_generation(ForgedList::Empty);
     let mut test = AttackedCluster::start(2, Attack::ForgedGeneration(forgery));

@@ -67,7 +67,6 @@ fn clients_that_change_the_node_with_each_request_notice_nothing() {
 
 /// Promises P1, P2, P3, P7.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_node_that_is_killed_and_restarted_loses_nothing() {
     let (history, findings) = run_without_balancer(16, Cluster::kill, 2);
     assert!(findings.failed_in_flight <= 2 * 2 * 16, "{}", findings.failed_in_flight);
@@ -76,7 +75,6 @@ fn a_node_that_is_killed_and_restarted_loses_nothing() {
 
 /// Promises P1, P2, P7.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn nodes_that_are_stopped_and_restarted_lose_nothing() {
     run_without_balancer(8, Cluster::stop, 3);
 }
@@ -84,7 +82,6 @@ fn nodes_that_are_stopped_and_restarted_lose_nothing() {
 /// Promise P7: with a balancer that checks `/health`, and a grace period longer than it needs to
 /// notice, no request fails or needs a second attempt.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_rolling_restart_behind_a_balancer_costs_no_request() {
     for mode in ["all-to-all", "primary-backup"] {
         let variables = &[

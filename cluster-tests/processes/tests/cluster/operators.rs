@@ -25,7 +25,6 @@ fn increment(cluster: &Cluster, clients: &mut [Client], node: usize, expected: u
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
     let cluster = Cluster::start(&program(), 3).unwrap();
     let mut clients = log_in(&cluster, 30);
@@ -52,7 +51,6 @@ fn the_number_of_copies_of_a_running_cluster_is_changed_and_nothing_is_lost() {
 
 /// Tests rule spare-log (J9).
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn after_a_crash_of_all_nodes_an_operator_restores_without_a_lost_disk() {
     let mut cluster = Cluster::prepare(&program(), 3, Setup::default()).unwrap();
     let logs = |cluster: &Cluster, node| cluster.path(&node_name(node)).join("logs");
@@ -93,7 +91,6 @@ fn after_a_crash_of_all_nodes_an_operator_restores_without_a_lost_disk() {
 /// Tests rule voters-decide (V14): three of four nodes vote, and the fourth must not propose
 /// cluster changes itself.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_node_that_does_not_vote_accepts_commands_too() {
     let cluster = Cluster::start(&program(), 4).unwrap();
     wait_for_voters(&cluster, 3);
@@ -106,7 +103,6 @@ fn a_node_that_does_not_vote_accepts_commands_too() {
 /// A node that hung or was cut off for a few seconds is removed, and returns automatically. In
 /// between it is not a member for a fraction of a second.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_node_that_is_removed_while_it_runs_serves_until_it_returns() {
     let cluster = Cluster::start(&program(), 3).unwrap();
     let incarnation = || cluster.counter(2, "incarnation").unwrap_or_default();
@@ -144,7 +140,6 @@ fn an_operator_can_drain_a_node() {
 
 /// Two of three nodes are lost. The third continues alone, and others join it.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn one_survivor_can_recover_the_cluster() {
     let mut cluster = Cluster::start(&program(), 3).unwrap();
     let mut clients = log_in(&cluster, 10);
@@ -171,7 +166,6 @@ fn one_survivor_can_recover_the_cluster() {
 /// A minority that must refuse writes does not recover by itself, nor found a cluster after a
 /// restart.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_minority_that_refuses_writes_waits_for_the_operator() {
     let refuse = [("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse")];
     let mut cluster = Cluster::start_with(&program(), 5, &refuse).unwrap();
@@ -205,7 +199,6 @@ fn wait_for_voters(cluster: &Cluster, count: usize) {
 
 /// Two of three voters are lost, and the operator recovers on the node that does not vote.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn every_survivor_of_a_recovery_can_vote_again() {
     let setup = Setup { joining_later: 2, ..Setup::default() };
     let mut cluster = Cluster::prepare(&program(), 3, setup).unwrap();
@@ -225,7 +218,6 @@ fn every_survivor_of_a_recovery_can_vote_again() {
 
 /// The sole voter of two nodes hangs, and the other node recovers without an operator.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_sole_voter_that_returns_after_a_recovery_forms_no_second_cluster() {
     let cluster = Cluster::start(&program(), 2).unwrap();
     let voter = usize::from(voters(&cluster.status(0).unwrap()).contains("n2"));

@@ -21,6 +21,7 @@ fn three_events_in_any_order_break_nothing() {
 }
 
 #[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
 fn a_search_is_deterministic() {
     let plan = Plan::named("move", 2).expect("a plan");
     assert_eq!(explored(&plan, 4).levels, explored(&plan, 4).levels);

@@ -52,6 +52,7 @@ fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_some_members() {
 }
 
 #[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
 fn the_same_seed_gives_an_identical_run() {
     let views = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
     for (seed, views) in (7..).zip(views) {
