@@ -385,8 +385,13 @@ impl MembershipMachine {
     }
 
     /// Recovers for an operator, even with a minority. Returns the names of the members, or why a
-    /// recovery is the wrong step.
-    pub(crate) fn force_recovery(&mut self) -> Result<Vec<String>, String> {
+    /// recovery is the wrong step. `unreachable` may have grown since the last tick.
+    pub(crate) fn force_recovery(
+        &mut self,
+        unreachable: BTreeSet<Incarnation>,
+    ) -> Result<Vec<String>, String> {
+        let known = &mut self.known;
+        known.suspected.update(known.cluster.members(), unreachable, known.observed.now);
         if let Some(refusal) = self.restore.recovery_refusal(&self.known) {
             return Err(refusal);
         }

@@ -269,7 +269,7 @@ impl MembershipTask {
                 tokio::spawn(async move { done.send(proposed.await) });
             }
             Command::Recover(done) => {
-                let members = self.machine.force_recovery();
+                let members = self.machine.force_recovery(self.driver.unreachable_members());
                 self.carry_out_actions().await;
                 let _ = done.send(members);
             }

@@ -4,6 +4,8 @@ mod false_snapshots;
 mod node;
 mod rest;
 
+use std::collections::BTreeSet;
+
 use membership::{ClusterSnapshot, MembershipMessage, ProposeError};
 use protocol::persistence::{LogReport, Unrestored};
 use protocol::{CommandError, MembershipCommand, View};
@@ -235,9 +237,19 @@ fn a_minority_that_needs_a_majority_recovers_only_for_an_operator() {
     node.disconnect("c");
     node.run_for(30);
     assert_eq!(node.snapshot().group.generation, 1);
-    assert_eq!(node.machine.force_recovery().unwrap(), ["b"]);
+    let unreachable = ["a", "c"].map(|name| node.incarnation_of(name));
+    assert_eq!(node.machine.force_recovery(unreachable.into()).unwrap(), ["b"]);
     node.carry_out_actions();
     assert_eq!(members(&node), ["b"]);
+}
+
+/// The link to a crashed member lasts longer than its heartbeats.
+#[test]
+fn an_operator_recovers_without_a_member_that_fell_silent_since_the_last_tick() {
+    let mut node = Node::member("b", Serve);
+    node.tick();
+    let unreachable = [node.incarnation_of("a")];
+    assert_eq!(node.machine.force_recovery(unreachable.into()).unwrap(), ["b", "c"]);
 }
 
 /// Tests rule recover-without-leader (G2).
@@ -294,5 +306,6 @@ fn an_operator_cannot_recover_while_a_restore_waits_for_a_log() {
     node.log_report =
         Some(LogReport { missing, waits_until: Some(Time(1)), ..LogReport::default() });
     node.tick();
-    assert!(node.machine.force_recovery().unwrap_err().contains("wait for the session logs of d"));
+    let refusal = node.machine.force_recovery(BTreeSet::new()).unwrap_err();
+    assert!(refusal.contains("wait for the session logs of d"));
 }
