@@ -248,3 +248,40 @@ fn release_86ca96ba() {
     methods!(replica::testing::Browser: signed_in);
     methods!(replica_stores::ReplicaStore: with_spare_cookies with_strict_logins);
 }
+
+fn release_80bcff4c() {
+    use replica::config::{EffectiveSetting, MaxmemoryPolicy, Program};
+    use replica::operate::{Change, EndedEverybody, Everybody, PortKeys, merge_ends};
+    use replica::{Risk, RiskKind};
+
+    variants!(replica::config::MaxmemoryPolicy: Noeviction VolatileLru; _);
+    variants!(replica::config::Program: Application PlainNode OtherNode; _);
+    variants!(replica::operate::PortKeys: Delete Keep);
+    variants!(replica::operate::Request: CountEverybody HasPort EndEverybody AwaitEverybody; _);
+    variants!(replica::operate::SessionRequest: EndedOfUser EndedByName; _);
+    variants!(replica::RiskKind: Certificate Persistence NoQuorum Seeds MemoryFull UsersEvicted
+        CopiesWithoutRoom TooSmall FewCopies MissingNodes UnevenZones SettingsDiffer RedisMove
+        Unavailable LastCopy NoRoom Unsettled; _);
+
+    fields!(replica::config::EffectiveSetting: key value source; ..);
+    fields!(replica::config::RespSection: maxmemory_policy scripts flushdb; ..);
+    fields!(replica::operate::Change: detail sessions keys; ..);
+    fields!(replica::operate::EndedEverybody: ended deleted_keys problems; ..);
+    fields!(replica::operate::Everybody: sessions keys; ..);
+    fields!(replica::MemberStatus: release bytes bytes_max; ..);
+    fields!(replica::Risk: kind message; ..);
+    fields!(replica::Status: risks stop_risks differing_settings ends; ..);
+
+    methods!(replica::config::RespSection: evicts_keys);
+    methods!(replica::operate::Change: new finish);
+    methods!(replica::Config: effective_settings effective_setting for_program program);
+    methods!(replica::FailedRequest: encoded_page);
+    methods!(replica::Replica: count_everybody end_everybody example_closed
+        has_ended_everybody_since create_rolling_refresh_token);
+    methods!(replica::RiskKind: label);
+    methods!(replica::Session: discard_except_sign_out make_rolling);
+    methods!(replica::SessionLayer: prolong_on_every_request without_spare_cookies);
+    methods!(replica::SignIn: remember_rolling);
+    methods!(replica_stores::ReplicaStore: with_rolling_sessions);
+    let _ = |session: &replica::Session, key: replica::Register<u64>| session.take(key);
+}

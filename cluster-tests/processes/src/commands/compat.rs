@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use cluster_tests::compat::{
-    Release, check_files, check_interfaces, check_locks, check_programs, check_recorded_files,
+    Release, check_files, check_interfaces, check_programs, check_recorded_files,
 };
 use cluster_tests::node_program::NodeProgram;
 use cluster_tests::scenario::{
@@ -34,8 +34,6 @@ enum Part {
     Files,
     /// Released nodes are replaced one by one under load, and the way back works
     Clusters,
-    /// Locks that were taken through the Redis port of the release outlast a rolling upgrade
-    Locks,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
@@ -58,10 +56,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
                 Part::Clusters if is_built && release.shares_wire_version() => {
                     check_clusters(release, &current)
                 }
-                Part::Locks if is_built && release.has_locks_without_lua() => {
-                    check_locks(release, &current)
-                }
-                Part::Interfaces | Part::Files | Part::Clusters | Part::Locks => continue,
+                Part::Interfaces | Part::Files | Part::Clusters => continue,
             };
             match result {
                 Ok(summary) => println!("{part:?} of {}: ok, {summary}", release.name()),

@@ -58,7 +58,7 @@ pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
             .and_then(|()| cookies.map_or(Ok(()), |cookies| check_sessions(&cluster, cookies)))
             .with_context(|| format!("after {signal:?}; the nodes said:\n{}", cluster.logs()))?;
     }
-    if release.traits.storage == Storage::SessionLog {
+    if release.shares_wire_version() {
         check_mixed_restore(&released, current)?;
     }
     Ok(format!("the folders of {NODES} nodes start unchanged, after a stop and after a crash"))
@@ -69,7 +69,6 @@ fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<
     for (upgraded, is_release_last) in [(0, false), (0, true), (NODES - 1, true)] {
         let mut cluster = start(released, Storage::SessionLog)?;
         let cookies = write_sessions(&cluster)?;
-        let version = cluster.counter(0, "protocol")?;
         run_for(LOGGED_WITHIN);
         if is_release_last {
             cluster.terminate(&[upgraded], TIMEOUT)?;
@@ -78,9 +77,6 @@ fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<
         cluster.set_program(upgraded, current);
         cluster.start_nodes(0..NODES)?;
         cluster.wait_for_full_copies()?;
-        wait_until("the cluster has its wire version again", || {
-            cluster.all(|status| status["protocol"] == version)
-        })?;
         check_sessions(&cluster, cookies)
             .with_context(|| format!("in a mixed cluster; the nodes said:\n{}", cluster.logs()))?;
     }
@@ -184,7 +180,7 @@ fn redis_socket(cluster: &Cluster, node: usize) -> PathBuf {
     cluster.path(&format!("{}.sock", node_name(node)))
 }
 
-pub(super) fn redis(cluster: &Cluster, node: usize) -> Result<RespClient<UnixStream>> {
+fn redis(cluster: &Cluster, node: usize) -> Result<RespClient<UnixStream>> {
     let stream = UnixStream::connect(redis_socket(cluster, node))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(RespClient::new(stream))

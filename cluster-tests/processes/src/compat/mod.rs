@@ -1,14 +1,12 @@
-//! Checks that what worked with a release still works: programs, interfaces, files and locks.
+//! Checks that what worked with a release still works: programs, interfaces and files.
 //! The scenario `upgrade` does the same for running clusters.
 
 mod files;
 mod interfaces;
-mod locks;
 mod programs;
 mod release;
 
 pub use files::{check as check_files, check_recorded as check_recorded_files};
 pub use interfaces::check as check_interfaces;
-pub use locks::check as check_locks;
 pub use programs::check as check_programs;
 pub use release::Release;

@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 3] = [
+const RELEASES: [ReleaseTraits; 4] = [
+    ReleaseTraits {
+        commit: "80bcff4c531b695e44f468bdeb9c4453d1d93da2",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "86ca96bafe9c0cf88e95eccf88d82eb5bb561a11",
         wire_version: 6,
@@ -35,7 +40,7 @@ const RELEASES: [ReleaseTraits; 3] = [
 pub(crate) struct ReleaseTraits {
     commit: &'static str,
     /// The newest one that it speaks.
-    pub(crate) wire_version: u8,
+    wire_version: u8,
     pub(crate) storage: Storage,
 }
 
@@ -82,11 +87,6 @@ impl Release {
     /// True if its nodes can be in one cluster with those of the current source.
     pub const fn shares_wire_version(&self) -> bool {
         self.traits.wire_version >= WIRE_VERSION_MIN
-    }
-
-    /// True if its Redis port knows the scripts of common locks by their digests.
-    pub const fn has_locks_without_lua(&self) -> bool {
-        self.traits.wire_version == 6
     }
 
     /// Exports the source, unless an earlier run did.

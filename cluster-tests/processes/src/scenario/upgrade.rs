@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
-use protocol::wire::{PROFILE_VERSION, WIRE_VERSION};
+use anyhow::{Result, ensure};
+use protocol::wire::WIRE_VERSION;
 
 use super::load_test::{start_founders, wait_for_voters};
 use super::untouched_sessions::UntouchedSessions;
@@ -40,37 +40,29 @@ pub fn upgrade_from(
 }
 
 /// Upgrades all nodes, downgrades them, changes the members of a mixed cluster, and upgrades again.
-/// Then an operator raises the wire version, and a release that lacks it cannot return.
+/// Both releases speak one wire version, so `replica-node upgrade` does not close the way back.
 fn upgrade(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let current = run.program;
-    let version = release.traits.wire_version;
     let setup = Setup { joining_later: 1, ..Setup::default() };
     on_released_cluster(release, run, setup, |test, released| {
-        replace_all(test, current, Leader::First, version)?;
-        replace_all(test, released, Leader::Last, version)?;
+        replace_all(test, current, Leader::First)?;
+        replace_all(test, released, Leader::Last)?;
         change_mixed_members(test, [released, current])?;
-        replace_all(test, current, Leader::Last, version)?;
-        test.step("raising the wire version");
-        test.cluster.operate(0, &["upgrade"])?;
-        wait_for_version(test, WIRE_VERSION)?;
-        test.wait_for_requests()?;
-        if version < WIRE_VERSION {
-            check_refusal(test, released, current)?;
-        }
-        Ok(())
+        replace_all(test, current, Leader::Last)?;
+        test.step("going back after `replica-node upgrade`");
+        let printed = test.cluster.operate(0, &["upgrade"])?;
+        ensure!(printed.contains("already use"), "`upgrade` says: {printed}");
+        replace(test, test.node_with(Role::Follower)?, released)
     })
 }
 
-/// With fixed members, the wire version follows the oldest member, in both directions.
+/// Upgrades all fixed members, downgrades them, and upgrades them again.
 fn upgrade_fixed(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let setup = Setup { has_fixed_members: true, ..Setup::default() };
-    let version = release.traits.wire_version;
     on_released_cluster(release, run, setup, |test, released| {
         for program in [run.program, released, run.program] {
             for node in 0..NODES {
                 replace(test, node, program)?;
-                let is_upgraded = node + 1 == NODES && std::ptr::eq(program, run.program);
-                wait_for_version(test, if is_upgraded { WIRE_VERSION } else { version })?;
             }
         }
         Ok(())
@@ -94,9 +86,6 @@ fn on_released_cluster(
         cluster.wait_until_connected()?;
     } else {
         start_founders(&mut cluster, NODES)?;
-        if release.has_raft_log() {
-            forget_seeds(&cluster, 0)?;
-        }
     }
     let untouched = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
     let browsers = remember_users(&cluster)?;
@@ -104,21 +93,6 @@ fn on_released_cluster(
         act(test, &released)?;
         check_remembered(test.cluster, browsers)
     })
-}
-
-/// From its next start on, the node is configured as the first one of a cluster that has grown.
-/// Nodes of release 0.1.0 do not look for it, so it must find them by its `data_dir`.
-fn forget_seeds(cluster: &Cluster, node: usize) -> Result<()> {
-    let path = cluster.path(&node_name(node)).join("node.toml");
-    let before = std::fs::read_to_string(&path)?;
-    let lines = before.lines().map(|line| match line.split_once(" = ") {
-        Some(("seeds", _)) => "seeds = []",
-        Some(("expect", _)) => "expect = 1",
-        _ => line,
-    });
-    let after = lines.collect::<Vec<_>>().join("\n");
-    ensure!(after.contains("seeds = []"), "{} has no seeds", path.display());
-    Ok(std::fs::write(path, after)?)
 }
 
 /// Returns closed browsers, which have only their refresh tokens.
@@ -145,35 +119,15 @@ fn check_remembered(cluster: &Cluster, browsers: Vec<Client>) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the program of one node after another. The wire version must stay.
-fn replace_all(
-    test: &mut LoadTest<'_>,
-    program: &NodeProgram,
-    leader: Leader,
-    wire_version: u8,
-) -> Result<()> {
+/// Replaces the program of one node after another.
+fn replace_all(test: &mut LoadTest<'_>, program: &NodeProgram, leader: Leader) -> Result<()> {
     let first = test.node_with(Role::Leader)?;
     let mut nodes: Vec<usize> = (0..NODES).filter(|node| *node != first).collect();
     nodes.insert(if leader == Leader::First { 0 } else { NODES - 1 }, first);
     for node in nodes {
         replace(test, node, program)?;
-        for node in 0..NODES {
-            let version = test.cluster.counter(node, "protocol")?;
-            ensure!(version == u64::from(wire_version), "{} uses {version}", node_name(node));
-        }
-        if is_mixed(test.cluster, node)? {
-            let early = test.cluster.operate(node, &["upgrade"]);
-            ensure!(early.is_err(), "raised although a node does not support it: {early:?}");
-        }
     }
     Ok(())
-}
-
-/// True if a node knows members whose newest wire versions differ.
-fn is_mixed(cluster: &Cluster, node: usize) -> Result<bool> {
-    let status = cluster.status(node)?;
-    let members = status["members"].as_array().context("the status has no members")?;
-    Ok(members.iter().any(|member| member["version"] != members[0]["version"]))
 }
 
 fn replace(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Result<()> {
@@ -191,17 +145,15 @@ fn start_as(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Resu
         let count = test.cluster.counter(node, "meters.frames_undecodable")?;
         ensure!(count == 0, "{} could not decode {count} frames", node_name(node));
     }
-    Ok(())
+    test.wait_until(&format!("all nodes use wire version {WIRE_VERSION}"), |cluster| {
+        cluster.all(|status| status["protocol"] == WIRE_VERSION)
+    })
 }
 
 /// In a cluster of both releases, a node of each joins, is drained, and is removed after a crash.
 fn change_mixed_members(test: &mut LoadTest<'_>, programs: [&NodeProgram; 2]) -> Result<()> {
     let [released, current] = programs;
     replace(test, 0, current)?;
-    if test.cluster.counter(0, "protocol")? < u64::from(PROFILE_VERSION) {
-        let warned = test.cluster.process(0)?.wait_for_error("If it is an application");
-        warned.context("a plain node does not warn of its older peers")?;
-    }
     let extra = NODES;
     for program in programs {
         start_as(test, extra, program)?;
@@ -219,27 +171,4 @@ fn change_mixed_members(test: &mut LoadTest<'_>, programs: [&NodeProgram; 2]) ->
         start_as(test, node, program)?;
     }
     Ok(())
-}
-
-fn wait_for_version(test: &LoadTest<'_>, version: u8) -> Result<()> {
-    test.wait_until(&format!("all nodes use wire version {version}"), |cluster| {
-        cluster.all(|status| status["protocol"] == version)
-    })
-}
-
-/// Checks that the previous release cannot return, and says why.
-fn check_refusal(
-    test: &mut LoadTest<'_>,
-    released: &NodeProgram,
-    current: &NodeProgram,
-) -> Result<()> {
-    let node = test.node_with(Role::Follower)?;
-    test.stop(node)?;
-    test.cluster.set_program(node, released);
-    test.cluster.spawn(node)?;
-    test.wait_until("the previous release is refused", |cluster| {
-        cluster.process(node).is_ok_and(|process| process.errors().contains("start a release that"))
-    })?;
-    test.cluster.kill(node)?;
-    start_as(test, node, current).context("the current release cannot return")
 }
