@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use protocol::wire::{Frame, WIRE_VERSION};
+use protocol::wire::Frame;
 use protocol::{Batch, Envelope, Lifecycle, Message, Transmit};
 use session::{Edit, SessionKey, UserName, VersionVector};
 use sim::lockstep::{Lockstep, key, over_the_wire, set};
@@ -206,10 +206,10 @@ fn extract(fixture: &mut Fixture) {
 
 fn encode(fixture: &mut Fixture) {
     let frame = fixture.batch();
-    fixture.measure(|_| {}, |_, ()| drop(black_box(frame.encode(WIRE_VERSION))), |_, ()| {});
+    fixture.measure(|_| {}, |_, ()| drop(black_box(frame.encode())), |_, ()| {});
 }
 
 fn decode(fixture: &mut Fixture) {
-    let bytes = fixture.batch().encode(WIRE_VERSION);
+    let bytes = fixture.batch().encode();
     fixture.measure(|_| {}, |_, ()| drop(black_box(Frame::decode(&bytes))), |_, ()| {});
 }

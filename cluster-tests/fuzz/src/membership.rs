@@ -4,7 +4,6 @@ mod receiver;
 
 use membership::MembershipMessage;
 use membership::hostile::{RequestPayload, decode_request, decode_response};
-use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState};
 
 use receiver::{Receiver, snapshot_of, state};
@@ -17,7 +16,7 @@ pub fn message(bytes: &[u8]) {
     let Some(message) = MembershipMessage::from_bytes(bytes) else {
         return;
     };
-    let encoded = message.to_bytes(WIRE_VERSION);
+    let encoded = message.to_bytes();
     assert_eq!(MembershipMessage::from_bytes(&encoded).as_ref(), Some(&message));
     for mut receiver in [Receiver::not_joined(), Receiver::member()] {
         // Messages may be duplicated.

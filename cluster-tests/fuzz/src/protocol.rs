@@ -31,7 +31,7 @@ fn read(bytes: &[u8]) {
     let Ok(frame) = Frame::decode(bytes) else {
         return;
     };
-    assert_eq!(Frame::decode(&frame.encode(WIRE_VERSION)).as_ref(), Ok(&frame));
+    assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame));
     match frame {
         Frame::Envelope(mut envelope) => {
             let mut cluster = FuzzedCluster::fixed(&[]);

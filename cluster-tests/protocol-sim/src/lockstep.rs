@@ -2,7 +2,7 @@
 //! at once.
 
 use protocol::limits::TICK_MS;
-use protocol::wire::{Frame, WIRE_VERSION};
+use protocol::wire::Frame;
 use protocol::{
     Ack, ClockState, Commit, CommitOutcome, Copies, Envelope, Event, Lifecycle, Node, Options,
     Ticket, Transmit, View,
@@ -124,7 +124,7 @@ impl<const N: usize> Lockstep<N> {
 
 /// The envelope after it was encoded and decoded.
 pub fn over_the_wire(envelope: Envelope) -> Envelope {
-    match Frame::decode(&Frame::Envelope(envelope).encode(WIRE_VERSION)) {
+    match Frame::decode(&Frame::Envelope(envelope).encode()) {
         Ok(Frame::Envelope(envelope)) => envelope,
         other => unreachable!("an envelope was decoded as {other:?}"),
     }

@@ -51,7 +51,7 @@ pub(crate) enum Command {
     Mode(ModeArgs),
     /// Make a node hand over its data, leave the cluster and exit
     Drain(DrainArgs),
-    /// Enable the features of a new release once all nodes run it. The old release can then no
+    /// Switch to the latest wire version that all members speak. Releases without it can then no
     /// longer join
     Upgrade(OperateArgs),
     /// After a stop of all nodes, restore the sessions although the log of a node is lost

@@ -118,8 +118,6 @@ impl ReplicaStore {
     /// Lets a new session live as long as your library moves its expiry, as with
     /// `Expiry::OnInactivity`. By default, it ends after `session.absolute_timeout` or at its first
     /// expiry, whichever is later, however much it is used.
-    ///
-    /// Until the cluster speaks wire version 7, a new session lasts for at most 30 days.
     #[must_use]
     pub const fn with_rolling_sessions(mut self) -> Self {
         self.has_rolling_sessions = true;

@@ -51,8 +51,8 @@ pub enum Request {
         /// Remove it even if sessions are lost that only it holds.
         accept_loss: bool,
     },
-    /// Switch the cluster to the latest wire version that all members support. Nodes of the
-    /// previous release can then no longer join.
+    /// Switch the cluster to the latest wire version that all members support. Releases
+    /// without it can then no longer join.
     Upgrade,
     /// Recover after the majority of the voters is lost permanently: this node founds a new Raft
     /// group with the members that it reaches.

@@ -4,7 +4,7 @@
 use clap::ValueEnum;
 use membership::ClusterSnapshot;
 use protocol::limits::NEED_KEYS_MAX;
-use protocol::wire::{Frame, WIRE_VERSION};
+use protocol::wire::Frame;
 use protocol::{
     Batch, Commit, Envelope, Heartbeat, Lifecycle, MemberName, MemoryPressure, Message,
 };
@@ -115,7 +115,7 @@ impl AttackContext {
         let (generation, epoch, to) = (self.generation, self.epoch, self.victim);
         let memory_pressure = MemoryPressure::Low;
         let envelope = Envelope { generation, epoch, from, to, shard, memory_pressure, message };
-        Frame::Envelope(envelope).encode(WIRE_VERSION)
+        Frame::Envelope(envelope).encode()
     }
 
     fn shard_of(&self, key: SessionKey) -> u16 {
@@ -220,7 +220,7 @@ impl AttackContext {
         match number % 3 {
             0 => {
                 let heartbeat = Heartbeat { sent: future, echo: None };
-                return (CONTROL, Frame::Heartbeat(heartbeat).encode(WIRE_VERSION));
+                return (CONTROL, Frame::Heartbeat(heartbeat).encode());
             }
             1 => {
                 let hlc = HybridTime(u64::MAX);
@@ -304,7 +304,7 @@ impl AttackContext {
     /// A valid heartbeat.
     pub(super) fn heartbeat(&self) -> Vec<u8> {
         let heartbeat = Heartbeat { sent: now(), echo: None };
-        frame(&Frame::Heartbeat(heartbeat).encode(WIRE_VERSION))
+        frame(&Frame::Heartbeat(heartbeat).encode())
     }
 }
 

@@ -26,7 +26,7 @@ const EPOCHS_AHEAD: u64 = 1_000;
 const GENERATION_ABOVE_LIMIT: u64 = u64::MAX - 1;
 
 pub(super) fn frame(message: &MembershipMessage) -> Vec<u8> {
-    Frame::MembershipMessage(message.to_bytes(WIRE_VERSION)).encode(WIRE_VERSION)
+    Frame::MembershipMessage(message.to_bytes()).encode()
 }
 
 /// Requests the snapshot of the cluster, or sends a Raft request that cannot be decoded.
@@ -134,10 +134,6 @@ impl RaftTransport for RequestRecorder {
         // There is only one request.
         let _ = self.0.set(request);
         Box::pin(std::future::pending())
-    }
-
-    fn wire_version_for(&self, _to: &MemberName) -> u8 {
-        WIRE_VERSION
     }
 }
 

@@ -2,7 +2,7 @@
 
 use protocol::limits::DIRECT_ACK_ROUND_TRIP_MS_MIN;
 use protocol::limits::TICK_MS;
-use protocol::wire::{Frame, WIRE_VERSION};
+use protocol::wire::Frame;
 use protocol::{Envelope, Event, LivenessEvent, Message, Ticket, Transmit};
 use session::{Delta, Edit};
 
@@ -194,7 +194,7 @@ impl Simulation {
         let is_target = |h: &Host| h.incarnation() == Some(to);
         let Some(target) = self.hosts.iter().position(is_target) else { return Ok(()) };
         if self.encode_messages {
-            let bytes = Frame::Envelope(envelope.clone()).encode(WIRE_VERSION);
+            let bytes = Frame::Envelope(envelope.clone()).encode();
             match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(decoded)) if decoded == envelope => envelope = decoded,
                 other => {

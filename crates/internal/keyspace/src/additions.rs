@@ -78,7 +78,6 @@ impl<H: Host> Keyspace<H> {
 
     async fn is_small_count(&self, key: Key<'_>) -> Result<bool> {
         let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
-        self.require_upgrade("additions")?;
         let count = Number::parse_integer(entry.string()?.unwrap_or(b"0"));
         Ok(count.and_then(Number::to_integer).is_some_and(|it| (0..EXACT_COUNT_MAX).contains(&it)))
     }
@@ -127,7 +126,6 @@ impl<H: Host> Keyspace<H> {
             if Instant::now() > until {
                 return Err(KeyspaceError::NotReady);
             }
-            self.require_upgrade("additions")?;
             let value = value_of(&entry, field)?;
             let sum = amount.added_to(value.as_deref())?;
             if entry.is_sealed {

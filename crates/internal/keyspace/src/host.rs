@@ -25,9 +25,6 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// How far the wall clock has jumped ahead of the cluster time, in milliseconds.
     fn wall_jump_ms(&self) -> i64;
 
-    /// The wire version that every member is known to support.
-    fn wire_version(&self) -> u8;
-
     /// True once the node has stopped.
     fn is_closed(&self) -> bool;
 

@@ -23,8 +23,8 @@ impl<H: Host> Keyspace<H> {
             None => Ttl::Absent,
             Some(record) if record.expiry() == NEVER => Ttl::Never,
             Some(record) => {
-                // After the upgrade, the sweep prolongs a record that would end earlier.
-                let end = if self.is_upgraded() { record.expiry() } else { record.end() };
+                // The sweep prolongs a record that would end earlier.
+                let end = record.expiry();
                 let at_ms = end.0.saturating_add_signed(self.host().wall_jump_ms());
                 Ttl::Expires { in_ms: end.since(entry.now), at_ms }
             }
@@ -125,7 +125,7 @@ impl<H: Host> Keyspace<H> {
         entry: &Entry,
         expiry: Expiry,
     ) -> Result<bool> {
-        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
+        let expiry = expiry.resolve(entry.expiry(), entry.now, self.host());
         if expiry <= entry.now {
             return self.remove(key, entry).await.map(|()| true);
         }

@@ -109,7 +109,9 @@ impl<H: Host> Keyspace<H> {
             set.update(records());
             set.select(wanted, node.store(), now)
         })??;
-        self.note_record(&entry.leading()?.session);
+        if !entry.exists() {
+            return None;
+        }
         self.note_read(&entry);
         Some(entry)
     }

@@ -48,8 +48,8 @@ mod upgrade;
 mod writing;
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Once, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use session::Time;
 use tokio::sync::Mutex;
@@ -81,8 +81,6 @@ struct Inner<H: Host> {
     additions: Vec<Mutex<()>>,
     queues: turns::Queues<H>,
     large_sets: large_sets::LargeSets,
-    has_seen_lasting: AtomicBool,
-    short_life_warning: Once,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
     expired: AtomicU64,
@@ -221,17 +219,6 @@ pub enum KeyspaceError {
     /// A limit would be exceeded. Nothing was written.
     #[error("{0}")]
     TooLarge(String),
-    /// Members may run a release that cannot serve keys.
-    #[error(
-        "the cluster still uses wire version 4; upgrade all nodes, then run `replica-node upgrade`"
-    )]
-    OldWireVersion,
-    /// Members may run a release that cannot read what the command would write.
-    #[error(
-        "{0} need wire version 6; upgrade all nodes, then run `replica-node upgrade`, or start all \
-         of cluster.members"
-    )]
-    NeedsUpgrade(&'static str),
     /// An addition was not confirmed. Unlike other writes, it is not safe to repeat.
     #[error("a node did not confirm the addition, which may or may not count; read the value")]
     Uncertain,
@@ -276,8 +263,6 @@ impl<H: Host> Keyspace<H> {
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: turns::Queues::default(),
             large_sets: large_sets::LargeSets::default(),
-            has_seen_lasting: AtomicBool::new(false),
-            short_life_warning: Once::new(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),
             expired: AtomicU64::new(0),

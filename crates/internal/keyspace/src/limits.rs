@@ -16,9 +16,6 @@ const _: () = assert!(DATABASES == 16, "`session::reserved::PORT_NAMESPACE` name
 /// Length of a name in bytes. Session stores use about a hundred.
 pub const NAME_BYTES_MAX: usize = 1_024;
 
-/// The first wire version with lasting records: those that live as long as their key.
-pub(crate) const LASTING_KEYS_VERSION: u8 = 6;
-
 /// Fields of a hash. The other attributes of a record are for its own use.
 pub(crate) const FIELDS_MAX: usize = 8_000;
 

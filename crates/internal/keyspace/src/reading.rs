@@ -115,7 +115,6 @@ impl<H: Host> Keyspace<H> {
             }
         };
         found.records.retain(|it| it.name() == key.name);
-        found.records.iter().take(1).for_each(|it| self.note_record(&it.session));
         let is_certain = found.meets(needs);
         Ok((Entry::new(found.records, self.now()), is_certain))
     }

@@ -122,7 +122,7 @@ pub(crate) fn expiry(session: &Session) -> Time {
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
 }
 
-/// True if a record lives as long as its key. Those from before wire version 6 do not.
+/// True if a record lives as long as its key. Those of earlier releases may not.
 pub(crate) const fn is_lasting(session: &Session) -> bool {
     let header = &session.header;
     header.hard_deadline.since(header.created.hlc.time()) > ABSOLUTE_TIMEOUT_MS_MAX

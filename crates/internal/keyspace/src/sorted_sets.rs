@@ -96,7 +96,6 @@ impl<H: Host> Keyspace<H> {
                 None if only.member == Condition::IfPresent => self.entry_to_change(key).await?,
                 None => self.entry_to_write(key).await?,
             };
-            self.require_upgrade("sorted sets")?;
             let held = scores_of(&entry, |member| named.contains(member))?;
             let mut counts = ScoreCounts::default();
             let mut written = BTreeMap::new();

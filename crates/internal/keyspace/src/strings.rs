@@ -84,7 +84,7 @@ impl<H: Host> Keyspace<H> {
         let (key, session) = only??;
         let now = self.now();
         let record = Record { key, session, role: STRING };
-        let expiry = self.expiry_time(expiry, record.expiry(), now);
+        let expiry = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
         lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
     }
@@ -193,7 +193,7 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<bool> {
         self.check_bytes(value.len())?;
-        let expiry = self.expiry_time(expiry, entry.expiry(), entry.now);
+        let expiry = expiry.resolve(entry.expiry(), entry.now, self.host());
         if entry.is_sealed {
             return Ok(true);
         }

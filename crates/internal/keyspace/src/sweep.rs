@@ -71,7 +71,6 @@ impl<H: Host> Keyspace<H> {
             let grace_ms =
                 if is_first { SKEW_MS_MAX } else { 2 * SWEEP_INTERVAL.as_millis() as u64 };
             for (key, session) in node.store().sessions_in(keys.clone()) {
-                self.note_record(session);
                 if record::continues_deleted(session, node.store()) {
                     due.deleted.extend(Record::new(key, session.clone()));
                 } else if is_clock_right && self.is_due(session, now.minus(grace_ms), is_thorough) {
@@ -93,7 +92,7 @@ impl<H: Host> Keyspace<H> {
         let Some((role, _)) = record::identity(session) else { return false };
         record::end_of(session, role) <= now
             || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
-            || (upgrade::ends_early(session, role, now) && self.is_upgraded())
+            || upgrade::ends_early(session, role, now)
     }
 }
 

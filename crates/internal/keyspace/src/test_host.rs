@@ -1,4 +1,4 @@
-//! A node without peers, whose clock and wire version a test sets.
+//! A node without peers, whose clock a test sets.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::wire::WIRE_VERSION;
 use protocol::{
     Ack, Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node, OpenOutcome,
     Options, RangePage, Ticket, View,
 };
-use session::{Incarnation, SessionHeader, SessionKey, SessionLimits, Time, VersionVector};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, Incarnation, SessionHeader, SessionKey, SessionLimits, Time,
+    VersionVector,
+};
 use tokio::sync::broadcast::{Receiver, Sender};
 
 use crate::limits::SWEEP_INTERVAL;
@@ -23,7 +25,7 @@ pub(crate) type Keyspace = crate::Keyspace<TestHost>;
 pub(crate) struct TestHost {
     node: Arc<Mutex<Node>>,
     now: Arc<Mutex<Time>>,
-    wire_version: Arc<Mutex<u8>>,
+    life_ms_max: Arc<Mutex<u64>>,
     evicts_keys: bool,
 }
 
@@ -51,7 +53,7 @@ impl TestHost {
         Self {
             node: Arc::new(node.into()),
             now: Arc::new(now.into()),
-            wire_version: Arc::new(WIRE_VERSION.into()),
+            life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
         }
     }
@@ -65,8 +67,13 @@ impl TestHost {
         self.now.lock().0 += u64::try_from(by.as_millis()).unwrap();
     }
 
-    pub(crate) fn set_wire_version(&self, version: u8) {
-        *self.wire_version.lock() = version;
+    /// From now on, new records are those of an earlier release: they are not lasting.
+    pub(crate) fn write_short_records(&self) {
+        *self.life_ms_max.lock() = ABSOLUTE_TIMEOUT_MS_MAX;
+    }
+
+    pub(crate) fn write_lasting_records(&self) {
+        *self.life_ms_max.lock() = u64::MAX;
     }
 
     pub(crate) fn with_node<R>(&self, call: impl FnOnce(&mut Node, Time) -> R) -> R {
@@ -123,10 +130,6 @@ impl Host for TestHost {
         0
     }
 
-    fn wire_version(&self) -> u8 {
-        *self.wire_version.lock()
-    }
-
     fn is_closed(&self) -> bool {
         false
     }
@@ -149,9 +152,10 @@ impl Host for TestHost {
 
     async fn create_session(&self, new: NewSession<'_>, _: Duration) -> CommitOutcome {
         let created = self.with_node(Node::next_timestamp);
-        let hard_deadline = created.hlc.time().plus(new.life_ms);
+        let life_ms = new.life_ms.min(*self.life_ms_max.lock());
+        let hard_deadline = created.hlc.time().plus(life_ms);
         let header =
-            SessionHeader { created, hard_deadline, idle_ms: new.life_ms, user: Some(new.user) };
+            SessionHeader { created, hard_deadline, idle_ms: life_ms, user: Some(new.user) };
         self.execute(Commit {
             key: new.key,
             lifecycle: Lifecycle::Create(header),

@@ -6,8 +6,8 @@ use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::reserved::SOLE;
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX,
-    SKEW_MS_MAX, SessionId, SessionKey, Time, VersionVector,
+    AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX, SKEW_MS_MAX, SessionId,
+    SessionKey, Time, VersionVector,
 };
 use tokio::time::Instant;
 
@@ -167,8 +167,8 @@ impl<H: Host> Keyspace<H> {
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
         check_size(&edits)?;
-        let life_ms = if self.is_upgraded() { RECORD_LIFE_MS_MAX } else { ABSOLUTE_TIMEOUT_MS_MAX };
-        let session = NewSession { key, user: new.key.user(), life_ms, edits: &edits };
+        let session =
+            NewSession { key, user: new.key.user(), life_ms: RECORD_LIFE_MS_MAX, edits: &edits };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
         if outcome == CommitOutcome::TooManySessions {
             return Ok(None);
@@ -222,10 +222,7 @@ impl<H: Host> Keyspace<H> {
             content.extend(record.write_expiry(entry.expiry(), entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).
-        let mut limits = self.0.settings.session_limits;
-        if self.is_upgraded() {
-            limits = limits.for_records();
-        }
+        let limits = self.0.settings.session_limits.for_records();
         if let Some(edit) = record.session.begin_overflow(&limits) {
             content.insert(0, edit);
         }
@@ -272,6 +269,24 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
         for record in records {
             Box::pin(self.end(record.key, record.session.version.clone(), reason)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a string, a hash or a member may not have this size.
+    pub(crate) fn check_bytes(&self, bytes: usize) -> Result<()> {
+        let configured = self.0.settings.key_bytes_max;
+        // Concurrent writes can make a hash larger than its limit, and it must still fit.
+        let by_frame = self.0.settings.frame_bytes_max / 2;
+        let (max, remedy) = match configured <= by_frame {
+            true => (configured, "resp.key_bytes_max"),
+            false => (by_frame, "limits.frame_bytes_max"),
+        };
+        if bytes > max {
+            return Err(KeyspaceError::TooLarge(format!(
+                "the value is too large: the key would take {bytes} bytes, and the limit is {max}; \
+                 store less, or raise {remedy}"
+            )));
         }
         Ok(())
     }

@@ -1,5 +1,4 @@
-//! Golden bytes of membership messages, recorded in `golden.txt` in the oldest supported wire
-//! version.
+//! Golden bytes of membership messages, recorded in `golden.txt` as release 0.3.0 writes them.
 //!
 //! The previous release reads these messages. The bytes change whenever a field changes, here or in
 //! openraft. That needs a new `WIRE_VERSION` in `protocol/src/wire.rs`; the previous form must stay
@@ -14,10 +13,8 @@ use std::num::NonZeroU16;
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
-use protocol::persistence::{
-    KnownProcesses, LogHistory, LogReport, LogState, LogStatus, LoggedView, ProcessList, Unrestored,
-};
-use protocol::wire::WIRE_VERSION_MIN;
+use protocol::persistence::{KnownProcesses, LogReport, ProcessList, Unrestored};
+use protocol::wire::{VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{CommandError, Copies, MembershipCommand, MembershipState, Rules};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -52,9 +49,9 @@ struct GoldenSample {
 
 fn message_sample<T: Serialize + DeserializeOwned>(label: &str, message: &T) -> GoldenSample {
     let round_trips = |bytes: &[u8]| {
-        wire::decode::<T>(bytes).is_ok_and(|read| wire::encode(WIRE_VERSION_MIN, &read) == bytes)
+        wire::decode::<T>(bytes).is_ok_and(|read| wire::encode(&read)[1..] == bytes[1..])
     };
-    let bytes = wire::encode(WIRE_VERSION_MIN, message);
+    let bytes = wire::encode(message);
     GoldenSample { label: label.to_owned(), bytes, round_trips: Box::new(round_trips) }
 }
 
@@ -64,10 +61,10 @@ fn commands() -> Vec<MembershipCommand> {
         address: "10.0.0.1:7001".into(),
         zone: "east".into(),
         start,
-        version: WIRE_VERSION_MIN,
+        version: 4,
     };
     let commands = vec![
-        MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION_MIN },
+        MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: 4 },
         join("n1", 0xfeed),
         join("n2", u64::MAX),
         MembershipCommand::Synced { incarnation: Incarnation(3), epoch: 2 },
@@ -75,7 +72,7 @@ fn commands() -> Vec<MembershipCommand> {
         MembershipCommand::Remove { incarnation: Incarnation(2), accept_loss: true },
         MembershipCommand::Resize { copies: Copies::Count(NonZeroU16::MIN) },
         MembershipCommand::Recover { generation: 2, survivors: [Incarnation(3)].into() },
-        MembershipCommand::SetProtocol { version: WIRE_VERSION_MIN + 1 },
+        MembershipCommand::SetProtocol { version: 5 },
         MembershipCommand::Leave { incarnation: Incarnation(3) },
     ];
     // Add new commands above.
@@ -242,8 +239,8 @@ fn responses() -> Vec<GoldenSample> {
     responses.map(|answer| message_sample("answer", &answer)).collect()
 }
 
-/// The messages that wire version 5 adds. Nodes that support it send them in any version.
-fn details() -> Vec<GoldenSample> {
+/// Statuses with a report, and a list of processes.
+fn reports() -> Vec<GoldenSample> {
     let details = NodeDetails {
         configured: Copies::Count(NonZeroU16::MIN),
         last_unanimous: Some(Copies::All),
@@ -256,28 +253,6 @@ fn details() -> Vec<GoldenSample> {
         has_founded_blindly: false,
         has_leader: true,
     };
-    let message = MembershipMessage::DetailedStatus(NodeStatus::default(), details);
-    let view = LoggedView { generation: 5, epoch: 9, members: [(7, "a".into())].into(), writer: 7 };
-    let with_log = |state| {
-        let history = LogHistory { starts: vec![7, 8], view: Some(view.clone()) };
-        let log = LogStatus { history, state };
-        let offer = Box::new(crate::LogOffer { log, address: "a:1".into(), zone: "z".into() });
-        let message = MembershipMessage::StatusWithLog(NodeStatus::default(), details, offer);
-        message_sample("message: status with log", &message)
-    };
-    let states = [
-        LogState::Waiting,
-        LogState::AheadOfClock,
-        LogState::Settled,
-        LogState::TooOld,
-        LogState::LeftBehind,
-    ];
-    let detailed = message_sample("message: detailed status", &message);
-    [detailed].into_iter().chain(states.map(with_log)).chain(logs(details)).collect()
-}
-
-/// The same for wire version 6.
-fn logs(details: NodeDetails) -> Vec<GoldenSample> {
     let with_report = |unrestored| {
         let log = Some(LogReport {
             unrestored,
@@ -317,7 +292,7 @@ fn samples() -> Vec<GoldenSample> {
         *number += 1;
         GoldenSample { label: format!("{} {number}", sample.label), ..sample }
     };
-    [messages, requests, responses(), details()].into_iter().flatten().map(numbered).collect()
+    [messages, requests, responses(), reports()].into_iter().flatten().map(numbered).collect()
 }
 
 /// Tests rule frame-format (W1): the bytes change only together with their version.
@@ -327,10 +302,15 @@ fn the_encoding_changes_only_with_its_version() {
     golden::check(FILE, GOLDEN, &golden::text_of(WIRE_VERSION_MIN, samples));
 }
 
-/// Tests rule frame-format (W1): this release reads the bytes of another one.
+/// Tests rules frame-format (W1) and version-overlap (W2): this release reads the recorded bytes
+/// behind each version byte that release 0.3.0 writes.
 #[test]
 fn the_recorded_bytes_decode_to_the_same_values() {
     for sample in samples() {
-        assert!((sample.round_trips)(&golden::bytes_of(GOLDEN, &sample.label)), "{}", sample.label);
+        let mut bytes = golden::bytes_of(GOLDEN, &sample.label);
+        for version in VERSION_BYTE_MIN..=WIRE_VERSION {
+            bytes[0] = version;
+            assert!((sample.round_trips)(&bytes), "{} behind {version}", sample.label);
+        }
     }
 }

@@ -3,7 +3,6 @@
 
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState, Rules};
 
 use crate::raft_types::{RaftGroup, RaftId, SnapshotMeta, Vote};
@@ -47,7 +46,7 @@ impl ForgedRequest {
                 membership_state: Box::new(MembershipState::new(0, Rules::default())),
             },
         };
-        wire::encode(WIRE_VERSION, &(RequestHeader { group, from, to }, request))
+        wire::encode(&(RequestHeader { group, from, to }, request))
     }
 }
 
@@ -67,10 +66,10 @@ pub struct RequestPayload {
 #[must_use]
 pub fn decode_request(bytes: &[u8]) -> Option<RequestPayload> {
     let (header, request) = wire::decode::<(RequestHeader, RaftRequest)>(bytes).ok()?;
-    let encoded = wire::encode(WIRE_VERSION, &(header, &request));
+    let encoded = wire::encode(&(header, &request));
     let again =
         wire::decode::<(RequestHeader, RaftRequest)>(&encoded).expect("an encoded message decodes");
-    assert_eq!(wire::encode(WIRE_VERSION, &again), encoded);
+    assert_eq!(wire::encode(&again), encoded);
     if !requests::is_well_formed(header.from, &request) {
         return None;
     }
@@ -102,8 +101,8 @@ pub fn decode_request(bytes: &[u8]) -> Option<RequestPayload> {
 #[must_use]
 pub fn decode_response(bytes: &[u8]) -> bool {
     let Ok(response) = wire::decode::<RaftResponse>(bytes) else { return false };
-    let encoded = wire::encode(WIRE_VERSION, &response);
+    let encoded = wire::encode(&response);
     let again = wire::decode::<RaftResponse>(&encoded).expect("an encoded message decodes");
-    assert_eq!(wire::encode(WIRE_VERSION, &again), encoded);
+    assert_eq!(wire::encode(&again), encoded);
     true
 }

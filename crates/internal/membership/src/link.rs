@@ -15,11 +15,6 @@ pub trait RaftTransport: Send + Sync + 'static {
     /// authenticate the node; otherwise two quorums are possible. It needs no timeout: the caller
     /// drops the future.
     fn request<'a>(&'a self, to: &'a MemberName, request: Vec<u8>) -> ResponseFuture<'a>;
-
-    /// Wire version to use with this node now: at most the version that the members agreed on, and
-    /// one that both ends support.
-    // Rule version-overlap (W2).
-    fn wire_version_for(&self, to: &MemberName) -> u8;
 }
 
 /// Why there is no response.

@@ -207,14 +207,13 @@ impl ClusterSnapshot {
 }
 
 impl MembershipMessage {
-    /// Encodes the message in a wire version that the receiver supports, at least
-    /// `WIRE_VERSION_MIN`.
+    /// Encodes the message.
     #[must_use]
-    pub fn to_bytes(&self, version: u8) -> Vec<u8> {
-        wire::encode(version, self)
+    pub fn to_bytes(&self) -> Vec<u8> {
+        wire::encode(self)
     }
 
-    /// Decodes a message; `None` if it is invalid in every supported version.
+    /// Decodes a message; `None` if it is invalid.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         wire::decode(bytes).ok()
@@ -224,7 +223,6 @@ impl MembershipMessage {
 #[cfg(test)]
 mod tests {
     use protocol::Copies;
-    use protocol::wire::WIRE_VERSION;
 
     use super::*;
     use crate::fixtures::{begin_command, join_command, state_after};
@@ -243,7 +241,7 @@ mod tests {
     #[test]
     fn messages_decode_unless_truncated_or_extended() {
         for (_, message) in messages() {
-            let bytes = message.to_bytes(WIRE_VERSION);
+            let bytes = message.to_bytes();
             assert_eq!(MembershipMessage::from_bytes(&bytes), Some(message));
             for length in 0..bytes.len() {
                 assert_eq!(MembershipMessage::from_bytes(&bytes[..length]), None);

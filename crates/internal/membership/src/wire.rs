@@ -6,7 +6,7 @@ use miniz_oxide::deflate::{CompressionLevel, compress_to_vec};
 use miniz_oxide::inflate::stream::{InflateState, inflate};
 use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
+use protocol::wire::{VERSION_BYTE_MIN, WIRE_VERSION};
 use protocol::{MembershipCommand, MembershipState, codec, limits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -27,9 +27,6 @@ const INFLATED_BYTES_MAX: usize = 64 * 1024;
 
 /// Set in the version byte if the rest is compressed with DEFLATE.
 const COMPRESSED: u8 = 0x80;
-
-/// The first wire version with [`COMPRESSED`].
-const COMPRESSION_VERSION: u8 = 6;
 
 /// Raft group, sender and receiver of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,25 +95,22 @@ pub(crate) enum RequestRejection {
     UnknownVoter,
 }
 
-/// Encodes a message in this wire version:
-/// [`RaftTransport::wire_version_for`](crate::RaftTransport::wire_version_for) for a request, the
-/// version of the request for a response.
-// Rule version-overlap (W2).
-pub(crate) fn encode(version: u8, message: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![version];
+/// Encodes a message, and compresses a long one.
+pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![WIRE_VERSION];
     codec::encode(message, &mut bytes);
-    let is_long = bytes.len() > PLAIN_BYTES_MAX && bytes.len() <= INFLATED_BYTES_MAX;
-    if is_long && version >= COMPRESSION_VERSION {
+    if bytes.len() > PLAIN_BYTES_MAX && bytes.len() <= INFLATED_BYTES_MAX {
         let body = compress_to_vec(&bytes[1..], CompressionLevel::BestSpeed as u8);
-        return [&[version | COMPRESSED], &body[..]].concat();
+        return [&[WIRE_VERSION | COMPRESSED], &body[..]].concat();
     }
     bytes
 }
 
-/// Decodes a message of any supported version.
+/// Decodes a message.
+// Rule version-overlap (W2).
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestRejection> {
     let (first, body) = bytes.split_first().ok_or(RequestRejection::Undecodable)?;
-    if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&(first & !COMPRESSED)) {
+    if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&(first & !COMPRESSED)) {
         return Err(RequestRejection::UnsupportedVersion);
     }
     let message = if first & COMPRESSED == 0 {
@@ -137,12 +131,6 @@ fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     is_whole.then_some(plain)
 }
 
-/// Version for the response to these bytes: their own if supported.
-pub(crate) fn version_of(bytes: &[u8]) -> u8 {
-    let version = bytes.first().map_or(WIRE_VERSION_MIN, |first| first & !COMPRESSED);
-    version.clamp(WIRE_VERSION_MIN, WIRE_VERSION)
-}
-
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU16;
@@ -157,49 +145,23 @@ mod tests {
     /// Decodes a request and encodes it again.
     fn round_trip(bytes: &[u8]) -> Result<Vec<u8>, RequestRejection> {
         let request: (RequestHeader, RaftRequest) = decode(bytes)?;
-        Ok(encode(version_of(bytes), &request))
+        Ok(encode(&request))
     }
 
     #[test]
     fn messages_decode_unless_truncated_or_extended() {
         for (label, request) in requests() {
-            let bytes = encode(WIRE_VERSION, &(HEADER, request));
+            let bytes = encode(&(HEADER, request));
             assert_eq!(round_trip(&bytes).as_ref(), Ok(&bytes), "{label}");
             for length in 0..bytes.len() {
                 assert!(round_trip(&bytes[..length]).is_err());
             }
             let longer = [&bytes[..], &[0]].concat();
             assert_eq!(round_trip(&longer), Err(RequestRejection::Undecodable));
-            for version in [0, WIRE_VERSION_MIN - 1, WIRE_VERSION + 1] {
+            for version in [0, VERSION_BYTE_MIN - 1, WIRE_VERSION + 1] {
                 let other = [&[version], &bytes[1..]].concat();
                 assert_eq!(round_trip(&other), Err(RequestRejection::UnsupportedVersion));
             }
-        }
-    }
-
-    /// Tests rule version-overlap (W2): the previous version is still spoken and understood; a
-    /// response uses the version of its request.
-    #[test]
-    fn requests_are_understood_in_both_versions() {
-        for (_, request) in requests() {
-            let encoded = |version| encode(version, &(HEADER, &request));
-            for bytes in [WIRE_VERSION_MIN, WIRE_VERSION].map(encoded) {
-                assert_eq!(round_trip(&bytes), Ok(bytes));
-            }
-        }
-    }
-
-    #[test]
-    fn responses_use_a_supported_version() {
-        for (bytes, version) in [
-            (vec![WIRE_VERSION_MIN], WIRE_VERSION_MIN),
-            (vec![WIRE_VERSION, 1], WIRE_VERSION),
-            (vec![WIRE_VERSION_MIN | COMPRESSED], WIRE_VERSION_MIN),
-            (vec![], WIRE_VERSION_MIN),
-            (vec![0], WIRE_VERSION_MIN),
-            (vec![WIRE_VERSION + 1], WIRE_VERSION),
-        ] {
-            assert_eq!(version_of(&bytes), version, "{bytes:?}");
         }
     }
 
@@ -223,35 +185,34 @@ mod tests {
         assert_eq!(membership_state.view().losses.len(), 4_096);
         let meta = SnapshotMeta::default();
         let request = RaftRequest::Snapshot { vote: Vote::default(), meta, membership_state };
-        let bytes = encode(WIRE_VERSION, &(HEADER, &request));
+        let bytes = encode(&(HEADER, &request));
         assert!(bytes.len() < MESSAGE_BYTES_MAX / 8, "{}", bytes.len());
         assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
     }
 
-    /// Tests rules frame-format (W1) and version-overlap (W2).
+    /// Tests rule frame-format (W1).
     #[test]
     fn bound_plain_bytes_max_and_inflated_bytes_max() {
-        let first_byte = |version, bytes: usize| {
+        let first_byte = |bytes: usize| {
             // The version and the length take four bytes.
             let text = "a".repeat(bytes - 4);
-            let encoded = encode(version, &text);
+            let encoded = encode(&text);
             assert!(decode(&encoded) == Ok(text));
             encoded[0]
         };
         let lengths =
             [PLAIN_BYTES_MAX, PLAIN_BYTES_MAX + 1, INFLATED_BYTES_MAX, INFLATED_BYTES_MAX + 1];
-        assert_eq!(lengths.map(|bytes| first_byte(6, bytes)), [6, 0x86, 0x86, 6]);
-        assert_eq!(lengths.map(|bytes| first_byte(5, bytes)), [5; 4]);
+        assert_eq!(lengths.map(first_byte), [7, 0x87, 0x87, 7]);
     }
 
     /// Tests rule frame-format (W1).
     #[test]
     fn a_compressed_message_is_one_deflate_stream_within_the_limit() {
-        let read = |body: &[u8]| decode::<String>(&[&[0x86], body].concat());
+        let read = |body: &[u8]| decode::<String>(&[&[0x87], body].concat());
         // One stored block (RFC 1951, 3.2.4) with the length and the text.
         let block = [1, 3, 0, 0xfc, 0xff, 2, b'o', b'k'];
         assert_eq!(read(&block).as_deref(), Ok("ok"));
-        let too_long = compress_to_vec(&encode(5, &"a".repeat(INFLATED_BYTES_MAX))[1..], 1);
+        let too_long = compress_to_vec(&encode(&"a".repeat(INFLATED_BYTES_MAX))[1..], 1);
         for body in [&block[..7], &[&block[..], &[0]].concat(), &[0xff; 9], &[], &too_long] {
             assert_eq!(read(body), Err(RequestRejection::Undecodable));
         }
@@ -265,7 +226,7 @@ mod tests {
             which in 0..requests().len(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
         ) {
-            let mut bytes = encode(WIRE_VERSION, &(HEADER, &requests()[which].1));
+            let mut bytes = encode(&(HEADER, &requests()[which].1));
             for (at, byte) in changes {
                 let at = at.index(bytes.len());
                 bytes[at] = byte;
@@ -278,9 +239,9 @@ mod tests {
     /// A rejection names the right cause, and an accepted message can be passed on unchanged.
     fn check_decoding<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
         let version = bytes[0] & !COMPRESSED;
-        let pass_on = |bytes: &[u8]| decode::<T>(bytes).map(|message| encode(version, &message));
+        let pass_on = |bytes: &[u8]| decode::<T>(bytes).map(|message| encode(&message));
         let result = pass_on(bytes);
-        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
+        if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version) {
             assert_eq!(result, Err(RequestRejection::UnsupportedVersion));
         } else if let Ok(passed_on) = &result {
             assert_eq!(pass_on(passed_on), result);

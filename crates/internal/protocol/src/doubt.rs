@@ -30,7 +30,6 @@ use crate::liveness::ClockState;
 use crate::membership::{MemberName, View};
 use crate::persistence::Unrestored;
 use crate::rules::{Rule, Rules};
-use crate::wire_version::MERGE_VERSION;
 
 /// Why a node cannot answer a request now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -220,10 +219,9 @@ impl Doubts {
         cluster: &'a Cluster,
         now: Time,
     ) -> impl Iterator<Item = Incarnation> + 'a {
-        let is_over = move |since: Time| {
-            cluster.view.protocol >= MERGE_VERSION && !cluster.may_return(since, now)
-        };
-        self.absent.iter().filter(move |(_, since)| is_over(**since)).map(|(absent, _)| *absent)
+        let expired =
+            self.absent.iter().filter(move |(_, since)| !cluster.may_return(**since, now));
+        expired.map(|(absent, _)| *absent)
     }
 
     /// This process, last a member of `earlier`, joins in `view`.

@@ -48,8 +48,8 @@ pub enum CommitOutcome {
     TooManySessions,
     /// The sessions of a user, the latest first.
     Sessions(Vec<UserSession>),
-    /// The number of live sessions in a [`Population`](session::Population) of a slot. Only a node of
-    /// wire version 7 asks for it (rule D16).
+    /// The number of live sessions in a [`Population`](session::Population) of a slot.
+    /// See rule D16.
     Count(u64),
 }
 

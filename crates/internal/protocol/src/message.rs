@@ -33,7 +33,6 @@ use crate::ack::Ack;
 use crate::event::{CommitOutcome, CommitReceipt};
 use crate::range::KeyRange;
 use crate::store::Digest;
-use crate::wire_version::{DIRECT_ACK_VERSION, KEYS_VERSION, WIRE_VERSION_MIN};
 
 /// The queue of a connection that a message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -201,7 +200,7 @@ pub enum Message {
     },
     /// The sender has changes that did not fit into its outbox: compare with it soon.
     Pull,
-    /// Requests the first page of a range. Answered by `FetchedRange`. Needs wire version 5.
+    /// Requests the first page of a range. Answered by `FetchedRange`.
     FetchRange {
         /// Echoed in the answer.
         request: u64,
@@ -220,7 +219,6 @@ pub enum Message {
         next: Option<SessionKey>,
     },
     /// Asks an owner that has a forwarded commit to send `Confirmed` to the node that forwarded it.
-    /// Needs wire version 6.
     Confirm {
         /// The node that forwarded the commit.
         requester: Incarnation,
@@ -243,19 +241,6 @@ pub enum Message {
 }
 
 impl Message {
-    /// The oldest wire version that has this message.
-    // Rule version-overlap (W2).
-    #[must_use]
-    pub const fn version_min(&self) -> u8 {
-        if matches!(self, Self::FetchRange { .. } | Self::FetchedRange { .. }) {
-            KEYS_VERSION
-        } else if matches!(self, Self::Confirm { .. } | Self::Confirmed { .. }) {
-            DIRECT_ACK_VERSION
-        } else {
-            WIRE_VERSION_MIN
-        }
-    }
-
     /// True if a running receiver answers this message.
     // Rule suspect-silent-peers (D1).
     #[must_use]

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::options::UserLimit;
 
-/// Sent on each new link, and again after a change. It concerns only the two ends of the link, so
-/// it does not wait for the wire version of the view.
+/// Sent on each new link, and again after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeProfile {
     /// The version of its library.
@@ -87,7 +86,7 @@ const fn leniency(limit: Option<UserLimit>) -> (usize, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::{Frame, PROFILE_VERSION, WireError};
+    use crate::wire::{Frame, WireError};
 
     fn limit(sessions_max: usize) -> Option<UserLimit> {
         Some(UserLimit { sessions_max, refuses: false })
@@ -128,7 +127,7 @@ mod tests {
             NodeProfile { settings: [("key".into(), "a\nb".into())].into(), ..newcomer(None) },
             newcomer(limit(0)),
         ] {
-            let bytes = Frame::Profile(Box::new(profile)).encode(PROFILE_VERSION);
+            let bytes = Frame::Profile(Box::new(profile)).encode();
             assert_eq!(Frame::decode(&bytes), Err(WireError::Undecodable));
         }
     }

@@ -12,12 +12,7 @@ use crate::liveness::Heartbeat;
 use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
 use crate::profile::NodeProfile;
-pub use crate::wire_version::{
-    EVERYBODY_VERSION, KEYS_VERSION, PROFILE_VERSION, WIRE_VERSION, WIRE_VERSION_MIN,
-};
-
-/// The first wire version with compact batches.
-const COMPACT_VERSION: u8 = 5;
+pub use crate::wire_version::{VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN};
 
 /// Stands in place of the variant of a [`Message`], before a batch in [`compact`] form.
 const COMPACT_BATCH: u8 = 200;
@@ -64,9 +59,9 @@ pub enum Frame {
     Heartbeat(Heartbeat),
     /// A membership message, encoded by the crate `membership`.
     MembershipMessage(Vec<u8>),
-    /// A message for the applications of all members. Needs [`KEYS_VERSION`].
+    /// A message for the applications of all members.
     Publication(Publication),
-    /// What the sender says about itself. Needs [`PROFILE_VERSION`].
+    /// What the sender says about itself.
     Profile(Box<NodeProfile>),
 }
 
@@ -120,48 +115,46 @@ pub fn range(min: u8, max: u8) -> String {
 }
 
 impl Frame {
-    /// Encodes this frame in a wire version that both sides support, from [`WIRE_VERSION_MIN`] to
-    /// [`WIRE_VERSION`].
+    /// Encodes this frame.
     #[must_use]
-    pub fn encode(&self, version: u8) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(256);
-        self.encode_into(version, &mut bytes);
+        self.encode_into(&mut bytes);
         bytes
     }
 
     /// The same, appended to `bytes`.
-    pub fn encode_into(&self, version: u8, bytes: &mut Vec<u8>) {
+    pub fn encode_into(&self, bytes: &mut Vec<u8>) {
+        bytes.push(WIRE_VERSION);
         match self {
-            Self::Envelope(envelope) => encode_envelope(version, envelope, bytes),
-            Self::Heartbeat(beat) => codec::encode(&(version, HEARTBEAT, beat), bytes),
+            Self::Envelope(envelope) => encode_envelope(envelope, bytes),
+            Self::Heartbeat(beat) => codec::encode(&(HEARTBEAT, beat), bytes),
             Self::MembershipMessage(message) => {
-                codec::encode(&(version, MEMBERSHIP_MESSAGE, message), bytes);
+                codec::encode(&(MEMBERSHIP_MESSAGE, message), bytes);
             }
-            Self::Publication(publication) => {
-                codec::encode(&(version, PUBLICATION, publication), bytes);
-            }
-            Self::Profile(profile) => codec::encode(&(version, PROFILE, profile), bytes),
+            Self::Publication(publication) => codec::encode(&(PUBLICATION, publication), bytes),
+            Self::Profile(profile) => codec::encode(&(PROFILE, profile), bytes),
         }
     }
 
-    /// Decodes a frame of any supported wire version.
+    /// Decodes a frame.
     ///
     /// # Errors
     /// [`WireError`]. Invalid input causes no large allocation.
     // Rule frame-format (W1).
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let (version, kind, body) = split(bytes)?;
-        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
+        if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version) {
             return Err(WireError::Version(version));
         }
         match kind {
-            ENVELOPE => decode_envelope(version, body)
-                .map(Self::Envelope)
-                .map_err(|_| WireError::Undecodable),
+            ENVELOPE => {
+                decode_envelope(body).map(Self::Envelope).map_err(|_| WireError::Undecodable)
+            }
             HEARTBEAT => Ok(Self::Heartbeat(decode(body)?)),
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
-            PUBLICATION if version >= KEYS_VERSION => Ok(Self::Publication(decode(body)?)),
-            PROFILE if version >= PROFILE_VERSION => Ok(Self::Profile(decode_profile(body)?)),
+            PUBLICATION => Ok(Self::Publication(decode(body)?)),
+            PROFILE => Ok(Self::Profile(decode_profile(body)?)),
             kind => Err(WireError::Kind(kind)),
         }
     }
@@ -202,12 +195,11 @@ impl Hello {
 }
 
 /// The address comes first. It seldom changes, so the transport need not repeat it.
-fn encode_envelope(version: u8, envelope: &Envelope, bytes: &mut Vec<u8>) {
+fn encode_envelope(envelope: &Envelope, bytes: &mut Vec<u8>) {
     let Envelope { generation, epoch, from, to, shard, memory_pressure, message } = envelope;
-    bytes.extend_from_slice(&[version, ENVELOPE]);
+    bytes.push(ENVELOPE);
     codec::encode(&(generation, epoch, from, to, shard, memory_pressure), bytes);
     if let Message::Deltas(batch) = message
-        && version >= COMPACT_VERSION
         && batch.deltas.iter().map(Delta::size_bytes).sum::<usize>() <= COMPACT_BYTES_MAX
     {
         let start = bytes.len();
@@ -222,12 +214,10 @@ fn encode_envelope(version: u8, envelope: &Envelope, bytes: &mut Vec<u8>) {
     codec::encode(message, bytes);
 }
 
-fn decode_envelope(version: u8, body: &[u8]) -> Result<Envelope, Undecodable> {
+fn decode_envelope(body: &[u8]) -> Result<Envelope, Undecodable> {
     let ((generation, epoch, from, to, shard, memory_pressure), rest) = codec::decode_first(body)?;
     let message = match rest {
-        [COMPACT_BATCH, batch @ ..]
-            if version >= COMPACT_VERSION && rest.len() <= COMPACT_BYTES_MAX =>
-        {
+        [COMPACT_BATCH, batch @ ..] if rest.len() <= COMPACT_BYTES_MAX => {
             let (number, deltas) = codec::decode_first(batch)?;
             let deltas = compact::decode(deltas, from).ok_or(Undecodable)?;
             Message::Deltas(Batch { number, deltas })

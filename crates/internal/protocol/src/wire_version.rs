@@ -3,25 +3,12 @@
 /// Latest wire version of this release. Any change to the golden bytes needs a new version.
 pub const WIRE_VERSION: u8 = 7;
 
-/// Oldest wire version of this release, so that it can run beside the previous release. Members use
-/// the older version until all of them support a later one and have agreed on it
+/// Oldest wire version of this release. When a release speaks two, members use the older one until
+/// all of them support the later one and have agreed on it
 /// ([`MembershipCommand::SetProtocol`](crate::MembershipCommand::SetProtocol)).
-pub const WIRE_VERSION_MIN: u8 = 4;
+pub const WIRE_VERSION_MIN: u8 = 7;
 
-/// The first wire version with publications, range reads and sole sessions.
-pub const KEYS_VERSION: u8 = 5;
-
-/// The first wire version with a [`NodeProfile`](crate::NodeProfile).
-pub const PROFILE_VERSION: u8 = 7;
-
-/// The first wire version for clusters that merge.
-pub(crate) const MERGE_VERSION: u8 = 5;
-
-/// The first wire version in which backups acknowledge to the node that forwarded a commit.
-pub(crate) const DIRECT_ACK_VERSION: u8 = 6;
-
-/// The first wire version in which a long message travels in parts.
-pub const PARTS_VERSION: u8 = 7;
-
-/// The first wire version in which one tombstone ends all sessions of a slot.
-pub const EVERYBODY_VERSION: u8 = 7;
+/// The lowest version byte that a frame or a membership message may have. Release 0.3.0 speaks
+/// version 7, but writes this byte until its node has a view. The content is that of version 7.
+// Rule version-overlap (W2).
+pub const VERSION_BYTE_MIN: u8 = 4;

@@ -6,7 +6,9 @@
 mod values;
 
 use protocol::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
-use protocol::wire::{Frame, Hello, WIRE_VERSION, WIRE_VERSION_MIN, WireError, versions};
+use protocol::wire::{
+    Frame, Hello, VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN, WireError, versions,
+};
 use protocol::{Batch, Envelope, MemoryPressure, Message};
 use session::{
     Delta, DeltaBody, Edit, EncodedValue, HybridClock, Incarnation, SessionKey, SessionLimits,
@@ -20,12 +22,8 @@ fn envelope(message: &[u8]) -> Vec<u8> {
     [&[WIRE_VERSION, 1, 0, 1, 1, 2, 0, 0][..], message].concat()
 }
 
-/// Every frame in every supported version.
 fn encoded_frames() -> Vec<(String, Vec<u8>)> {
-    let in_all_versions = |(label, frame): (String, Frame)| {
-        (WIRE_VERSION_MIN..=WIRE_VERSION).map(move |it| (label.clone(), frame.encode(it)))
-    };
-    frames().into_iter().flat_map(in_all_versions).collect()
+    frames().into_iter().map(|(label, frame)| (label, frame.encode())).collect()
 }
 
 /// `number` as bincode encodes it: one byte if it is small, else a mark and eight bytes.
@@ -65,7 +63,7 @@ fn a_corrupt_byte_causes_no_panic() {
                 let mut bytes = bytes.clone();
                 bytes[at] = wrong;
                 if let Ok(read) = Frame::decode(&bytes) {
-                    assert_eq!(Frame::decode(&read.encode(WIRE_VERSION)), Ok(read));
+                    assert_eq!(Frame::decode(&read.encode()), Ok(read));
                 }
             }
         }
@@ -79,9 +77,9 @@ fn the_error_names_an_unsupported_wire_version() {
     let (_, frame) = frames().remove(0);
     let (_, hello) = hellos().remove(0);
     for version in 0..=u8::MAX {
-        let mut bytes = frame.encode(WIRE_VERSION_MIN);
+        let mut bytes = frame.encode();
         bytes[0] = version;
-        let is_supported = (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version);
+        let is_supported = (VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version);
         let expected =
             if is_supported { Ok(frame.clone()) } else { Err(WireError::Version(version)) };
         assert_eq!(Frame::decode(&bytes), expected);
@@ -113,15 +111,6 @@ fn neighbouring_releases_have_a_version_in_common() {
     }
 }
 
-/// Tests rule version-overlap (W2): the previous version is supported.
-#[test]
-fn frames_are_understood_in_both_versions() {
-    let beat = Frame::Heartbeat(protocol::Heartbeat { sent: NOW, echo: None });
-    for version in [WIRE_VERSION_MIN, WIRE_VERSION] {
-        assert_eq!(Frame::decode(&beat.encode(version)), Ok(beat.clone()));
-    }
-}
-
 /// Tests rule frame-format (W1).
 #[test]
 fn an_unknown_kind_of_frame_or_message_is_refused() {
@@ -146,7 +135,7 @@ fn bound_frame_bytes_max() {
     assert_eq!(Hello::decode(&longer), Err(WireError::TooLong));
 }
 
-/// Tests rules frame-format (W1) and version-overlap (W2).
+/// Tests rule frame-format (W1).
 #[test]
 fn bound_compact_bytes_max() {
     // A batch of one delta with one register, whose length takes three bytes.
@@ -157,12 +146,10 @@ fn bound_compact_bytes_max() {
             [0x80 | value & 0x7f, 0x80 | value >> 7 & 0x7f, value >> 14].map(|it| it as u8);
         envelope(&[&head[..], &length, &vec![0; value]].concat())
     };
-    let mut longest = batch(COMPACT_BYTES_MAX);
+    let longest = batch(COMPACT_BYTES_MAX);
     let read = Frame::decode(&longest).unwrap();
-    assert_eq!(Frame::decode(&read.encode(WIRE_VERSION)), Ok(read));
+    assert_eq!(Frame::decode(&read.encode()), Ok(read));
     assert_eq!(Frame::decode(&batch(COMPACT_BYTES_MAX + 1)), Err(WireError::Undecodable));
-    longest[0] = 4;
-    assert_eq!(Frame::decode(&longest), Err(WireError::Undecodable), "not in version 4");
 }
 
 /// Tests rule frame-format (W1): a length that exceeds the available bytes is refused.
@@ -259,6 +246,6 @@ fn sessions_at_their_limit_fit_a_frame() {
             memory_pressure: MemoryPressure::Low,
             message,
         });
-        assert!(Frame::decode(&frame.encode(WIRE_VERSION)).is_ok_and(|read| read == frame));
+        assert!(Frame::decode(&frame.encode()).is_ok_and(|read| read == frame));
     }
 }

@@ -104,8 +104,6 @@ impl Effect {
             | KeyspaceError::WrongType
             | KeyspaceError::NoSuchKey
             | KeyspaceError::TooLarge(_)
-            | KeyspaceError::OldWireVersion
-            | KeyspaceError::NeedsUpgrade(_)
             | KeyspaceError::NotAnInteger
             | KeyspaceError::NotAFloat
             | KeyspaceError::Overflow => None,
@@ -237,9 +235,7 @@ const fn advice_for_key(error: &KeyspaceError) -> Advice {
         KeyspaceError::NotAnInteger | KeyspaceError::NotAFloat | KeyspaceError::Overflow => {
             CORRECT_THE_CALL
         }
-        KeyspaceError::Full | KeyspaceError::OldWireVersion | KeyspaceError::NeedsUpgrade(_) => {
-            Reply
-        }
+        KeyspaceError::Full => Reply,
     }
 }
 

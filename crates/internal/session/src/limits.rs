@@ -24,11 +24,10 @@ pub const ATTRIBUTES_MAX: usize = 320;
 pub const SESSION_BYTES_MAX: usize = 256 * 1024;
 
 /// Longest life of a [record](crate::SessionHeader::is_record), in milliseconds: a hundred years,
-/// because a named key need not expire. More than [`ABSOLUTE_TIMEOUT_MS_MAX`] needs wire version 6.
+/// because a named key need not expire.
 pub const RECORD_LIFE_MS_MAX: u64 = 36_525 * 24 * 3_600_000;
 
 /// The life that marks a session as [rolling](crate::SessionHeader::is_rolling), in milliseconds.
-/// Nodes before wire version 7 refuse such a session.
 pub const ROLLING_LIFE_MS: u64 = RECORD_LIFE_MS_MAX;
 
 /// Attributes of a record. Spring Session keeps a field for every name that a session ever had.
@@ -38,7 +37,7 @@ pub const RECORD_ATTRIBUTES_MAX: usize = 8_192;
 /// Size of a record in bytes: the largest key, and room for its name and its version.
 pub const RECORD_BYTES_MAX: usize = 2 * 1024 * 1024 + SESSION_BYTES_MAX;
 
-/// Length of an attribute's name, and in wire version 4 of a user's name, in bytes.
+/// Length of an attribute's name in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
 /// Length of a user's name as nodes store it, in bytes: 255 for a subject of OpenID Connect, and 34

@@ -23,7 +23,6 @@ const REMOVED_SHARE: usize = 10;
 
 impl Session {
     /// The edit that gives this session an overflow, if it needs one before it takes a new name.
-    /// Commit it only if all nodes speak wire version 5: older ones cannot read these registers.
     #[must_use]
     pub fn begin_overflow(&self, limits: &SessionLimits) -> Option<Edit> {
         let removed = self.attributes.removed();

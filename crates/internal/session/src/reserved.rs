@@ -61,7 +61,7 @@ pub const REFRESH_REPEATS: &str = "replica.refresh-repeats";
 
 // --- in commits that end sessions ---
 
-/// One byte for who asks for the end. It is never stored, and release 0.2.0 ignores it.
+/// One byte for who asks for the end. It is never stored.
 pub const ENDED_BY: &str = "replica.ended-by";
 
 // --- in records of the Redis port ---
@@ -81,5 +81,5 @@ pub const DELETION_MARKER: u8 = b'x';
 /// are never evicted.
 pub const PORT_NAMESPACE: &str = "resp.16";
 
-/// Makes a creation fail if the user has a live session. Nodes before wire version 5 ignore it.
+/// Makes a creation fail if the user has a live session.
 pub const SOLE: &str = "replica.sole";

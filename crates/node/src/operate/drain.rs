@@ -114,10 +114,9 @@ fn is_silence(error: &OperatorError) -> bool {
 /// Why a stop loses data. A drain waits for a cluster that is only unsettled.
 fn loss(status: &Value) -> Option<String> {
     let Some(risks) = status["stop_risks"].as_array() else {
-        // An older release has no list.
-        let is_lost =
-            status["sessions"] != 0 && status["persistence"].is_null() && !has_successor(status);
-        return is_lost.then(|| "no other member answers: start another node first".to_owned());
+        return Some(
+            "it runs an older release, which cannot tell whether a stop is safe".to_owned(),
+        );
     };
     let risk = risks.iter().find(|risk| risk["kind"] != RiskKind::Unsettled.label())?;
     Some(text(&risk["message"]))

@@ -55,15 +55,16 @@ fn everybody_is_signed_out_only_with_yes_and_status_0_needs_all_nodes() {
     assert_eq!(changes(&nodes[0], r#"outcome="failed""#).len(), 2);
 }
 
-/// A fixed member that has never answered may run an earlier release.
 #[test]
-fn nobody_is_signed_out_before_all_members_have_wire_version_7() {
+fn a_fixed_member_that_has_never_answered_is_named_and_delays_no_logout() {
     let cluster = Cluster::fixed(2);
     let (_nodes, http, operators) = start_all(&cluster, 1);
     let mut ada = Client::logged_in(http[0], "ada").unwrap();
-    let printed = refused(&mut end_everybody(&operators[0]));
-    assert!(printed.contains("nobody was signed out, because that needs wire version 7"));
-    ada.get_ok(http[0], "/count").unwrap();
+    let output = end_everybody(&operators[0]).output().unwrap();
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert!(errors.contains("no answer from n2"), "{errors}");
+    assert_eq!(ada.get(http[0], "/count").unwrap().status, 401);
 }
 
 #[test]

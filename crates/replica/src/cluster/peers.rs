@@ -1,15 +1,15 @@
-//! The peers of this process by name and by incarnation, with the wire version of each.
+//! The peers of this process by name and by incarnation.
 
 mod handshake;
 mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use protocol::limits::NEIGHBOURS_PER_SIDE;
-use protocol::wire::{Hello, WIRE_VERSION_MIN};
+use protocol::wire::Hello;
 use protocol::{Copies, Liveness, MemberName, Message, View, neighbours};
 use session::{Incarnation, Time};
 use transport::{ClusterName, NodeName};
@@ -27,16 +27,12 @@ pub(crate) struct PeerDirectory {
     is_fixed: bool,
     cluster: Mutex<ClusterState>,
     names: ReadMostly<Names>,
-    /// A copy of [`View::protocol`] that needs no lock.
-    protocol: AtomicU8,
 }
 
 #[derive(Debug, Default)]
 struct Names {
     by_incarnation: BTreeMap<Incarnation, Arc<Peer>>,
     by_name: BTreeMap<NodeName, Arc<Peer>>,
-    /// The latest wire version that each connected peer and this process support.
-    versions: BTreeMap<NodeName, u8>,
 }
 
 /// A member that is or was connected, and the traffic with it since the last tick.
@@ -69,10 +65,6 @@ impl PeerDirectory {
     ) -> Self {
         let mut view = View::fixed(members.iter().map(member_name), copies);
         view.started(&member_name(own), incarnation);
-        // Until its handshake, a member may be a process of the previous release.
-        for other in members.iter().filter(|member| *member != own) {
-            view.note_version(&member_name(other), WIRE_VERSION_MIN);
-        }
         let view_hash = hash_of(cluster, members, "view");
         Self::new(own, hello(incarnation, copies, view_hash), view, true)
     }
@@ -90,29 +82,8 @@ impl PeerDirectory {
         let mut liveness = Liveness::new(hello.incarnation);
         let near = neighbours(&view, &member_name(own), NEIGHBOURS_PER_SIDE);
         liveness.handle_neighbours(near, Time(0));
-        let protocol = AtomicU8::new(if is_fixed { view.protocol } else { WIRE_VERSION_MIN });
         let cluster = Mutex::new(ClusterState::new(view, liveness));
-        Self { hello, own: own.clone(), is_fixed, cluster, names: ReadMostly::default(), protocol }
-    }
-
-    /// Sets the wire version of the cluster.
-    // Rule version-overlap (W2).
-    pub(crate) fn set_protocol(&self, protocol: u8) {
-        self.protocol.store(protocol, Ordering::Relaxed);
-    }
-
-    /// The wire version that every member is known to support.
-    pub(crate) fn protocol(&self) -> u8 {
-        self.protocol.load(Ordering::Relaxed)
-    }
-
-    /// True unless a member may be too old for keys. Fixed members that are down do not count: they
-    /// would keep a restarted node from serving.
-    #[cfg(feature = "keyspace")]
-    pub(crate) fn serves_keys(&self) -> bool {
-        let is_enough = |version: &u8| *version >= protocol::wire::KEYS_VERSION;
-        is_enough(&self.protocol())
-            || (self.is_fixed && self.names.read().versions.values().all(is_enough))
+        Self { hello, own: own.clone(), is_fixed, cluster, names: ReadMostly::default() }
     }
 
     /// The other members that are or were connected.
@@ -121,40 +92,14 @@ impl PeerDirectory {
         self.names.read().by_name.keys().cloned().collect()
     }
 
-    /// The wire version for messages to `peer`.
-    // Rule version-overlap (W2).
-    pub(crate) fn version_for(&self, peer: &NodeName) -> u8 {
-        self.limited(self.names.read().versions.get(peer))
-    }
-
-    /// The latest wire version that `peer` and this process support, whatever the cluster uses.
-    pub(crate) fn common_version(&self, peer: &NodeName) -> u8 {
-        self.names.read().versions.get(peer).copied().unwrap_or(WIRE_VERSION_MIN)
-    }
-
-    fn limited(&self, common: Option<&u8>) -> u8 {
-        let common = common.copied().unwrap_or(WIRE_VERSION_MIN);
-        // Fixed members do not agree on a version: a peer may know more of them than this process,
-        // and already hold data that needs the newer one.
-        if self.is_fixed {
-            return common;
-        }
-        common.min(self.protocol.load(Ordering::Relaxed)).max(WIRE_VERSION_MIN)
-    }
-
-    /// The name and wire version for a message to the member `incarnation`. Records that the
-    /// message is sent.
-    pub(crate) fn route(
-        &self,
-        incarnation: Incarnation,
-        message: &Message,
-    ) -> Option<(NodeName, u8)> {
+    /// The name for a message to the member `incarnation`. Records that the message is sent.
+    pub(crate) fn route(&self, incarnation: Incarnation, message: &Message) -> Option<NodeName> {
         let names = self.names.read();
         let peer = names.by_incarnation.get(&incarnation)?;
         if message.wants_answer() {
             mark(&peer.asked);
         }
-        Some((peer.name.clone(), self.limited(names.versions.get(&peer.name))))
+        Some(peer.name.clone())
     }
 
     /// The incarnation of a peer that has just sent a frame, if the peer is a member.
@@ -175,15 +120,6 @@ impl PeerDirectory {
             (asked || received).then_some(Traffic { peer, asked, received })
         });
         taken.collect()
-    }
-
-    /// Sets the latest common wire version with a peer; `None` when it disconnects.
-    pub(crate) fn note_version(&self, peer: &NodeName, version: Option<u8>) {
-        let mut names = self.names.write();
-        match version {
-            Some(version) => names.versions.insert(peer.clone(), version),
-            None => names.versions.remove(peer),
-        };
     }
 
     pub(crate) fn own_name(&self) -> MemberName {
@@ -262,8 +198,6 @@ pub(crate) fn member_name(name: &NodeName) -> MemberName {
 
 #[cfg(test)]
 mod tests {
-    use protocol::wire::WIRE_VERSION;
-
     use super::*;
 
     pub(super) fn name(text: &str) -> NodeName {
@@ -281,48 +215,10 @@ mod tests {
     }
 
     pub(super) fn announced(incarnation: u64) -> PeerHello {
-        PeerHello { incarnation: Incarnation(incarnation), version: WIRE_VERSION }
+        PeerHello { incarnation: Incarnation(incarnation) }
     }
 
     pub(super) const THREE: [&str; 3] = ["a", "b", "c"];
-
-    /// Tests rule version-overlap (W2): members use the version of the view, but never one that the
-    /// peer does not support.
-    #[test]
-    fn messages_use_the_version_of_the_view() {
-        let peer = name("b");
-        let directory = joining("a", 77);
-        directory.set_incarnation(&peer, Some(Incarnation(3)));
-        let route = || directory.route(Incarnation(3), &Message::Pull).map(|(_, version)| version);
-        let (versions, min) = (|| (directory.version_for(&peer), route()), WIRE_VERSION_MIN);
-        assert_eq!(versions(), (min, Some(min)));
-        directory.note_version(&peer, Some(WIRE_VERSION_MIN + 2));
-        assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "no view yet");
-        directory.set_protocol(WIRE_VERSION_MIN + 1);
-        assert_eq!(versions(), (min + 1, Some(min + 1)));
-        directory.note_version(&peer, None);
-        assert_eq!(directory.version_for(&peer), WIRE_VERSION_MIN, "peer version unknown");
-    }
-
-    /// Tests rule version-overlap (W2).
-    #[test]
-    fn fixed_members_have_the_new_version_once_all_are_known_to_support_it() {
-        assert_eq!(fixed("a", 4096, &["a"]).protocol(), WIRE_VERSION, "a node alone");
-        let directory = fixed("a", 4096, &THREE);
-        assert_eq!(directory.protocol(), WIRE_VERSION_MIN);
-        directory.note_version(&name("b"), Some(WIRE_VERSION));
-        assert_eq!(directory.version_for(&name("b")), WIRE_VERSION);
-        let view = &mut directory.cluster().view;
-        for (member, version, protocol) in [
-            ("b", WIRE_VERSION, WIRE_VERSION_MIN),
-            ("c", WIRE_VERSION_MIN, WIRE_VERSION_MIN),
-            ("c", WIRE_VERSION, WIRE_VERSION),
-            ("b", WIRE_VERSION_MIN, WIRE_VERSION_MIN),
-        ] {
-            view.note_version(&member.into(), version);
-            assert_eq!(view.protocol, protocol, "{member} supports {version}");
-        }
-    }
 
     /// With agreed members, a process is identified by its random start number.
     #[test]

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::wire::EVERYBODY_VERSION;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use serde::{Deserialize, Serialize};
 use session::{Population, SKEW_MS_MAX, Slot, Time, VersionVector};
@@ -103,15 +102,6 @@ impl Replica {
             return Err("nobody was signed out, because this node is not a member; wait until it \
                         has joined, or choose another node with --node"
                 .to_owned());
-        }
-        // An earlier release would store the tombstones, and go on serving the sessions.
-        if driver.peers.protocol() < EVERYBODY_VERSION {
-            return Err(format!(
-                "nobody was signed out, because that needs wire version {EVERYBODY_VERSION}; \
-                 upgrade all nodes, then run `replica-node upgrade`, or start all of \
-                 cluster.members. To sign everybody out now, stop all nodes and start them with a \
-                 new secret"
-            ));
         }
         Ok(())
     }

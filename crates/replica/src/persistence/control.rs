@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use protocol::limits::SERVED_INTERVAL_MS;
 use protocol::persistence::{
-    ListId, LogReport, LogStatus, LogSummary, Observed, OwnLog, ProcessList, Processes,
-    RestorePolicy,
+    ListId, LogReport, LogSummary, Observed, OwnLog, ProcessList, Processes, RestorePolicy,
 };
 use protocol::{MemberName, Rule, View};
 use session::Time;
@@ -117,11 +116,6 @@ impl LogControl {
     /// The next [`review`](Self::review) reads it.
     pub(crate) fn handle_list(&self, peer: MemberName, list: ProcessList) {
         self.state.lock().own.handle_list(peer, list);
-    }
-
-    /// See [`OwnLog::handle_released_log`].
-    pub(crate) fn handle_released_log(&self, peer: &MemberName, log: &LogStatus, now: Time) {
-        self.state.lock().own.handle_released_log(peer, log, now);
     }
 
     /// See [`OwnLog::give_up`].

@@ -138,10 +138,6 @@ impl Host for Replica {
         self.shared.driver.clock.wall_jump_ms()
     }
 
-    fn wire_version(&self) -> u8 {
-        self.shared.driver.peers.protocol()
-    }
-
     fn is_closed(&self) -> bool {
         self.shared.driver.is_closed()
     }
@@ -158,9 +154,6 @@ impl Host for Replica {
         let driver = &self.shared.driver;
         if !driver.await_first_membership().await {
             return Err(KeyspaceError::NotReady);
-        }
-        if !driver.peers.serves_keys() {
-            return Err(KeyspaceError::OldWireVersion);
         }
         driver.read_range(range).await.ok_or(KeyspaceError::NotReady)
     }

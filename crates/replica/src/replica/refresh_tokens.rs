@@ -37,8 +37,6 @@ impl Replica {
     /// [exchange](Self::refresh) starts the time again. The token expires if its client stays away
     /// for longer than `pause`, at most 30 days.
     ///
-    /// Until the cluster speaks wire version 7, a new token lasts for at most 30 days.
-    ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes, or [`CommitError`](crate::CommitError).
     pub async fn create_rolling_refresh_token(

@@ -84,9 +84,8 @@ impl Replica {
     ///
     /// The names of its cookies end with `.admin`. All applications share the configuration;
     /// [`SignIn`](crate::SignIn) can override the timeouts. The namespace takes up one attribute
-    /// of each session. In wire version 4, it and a user name together are limited to 126 bytes.
-    /// [`derive_key`](Self::derive_key) gives each namespace different keys. Namespaces do not
-    /// nest.
+    /// of each session. [`derive_key`](Self::derive_key) gives each namespace different keys.
+    /// Namespaces do not nest.
     ///
     /// This protects applications from mistakes, not from each other: a program that runs as a node
     /// of the cluster has the sessions of all of them in its memory.

@@ -11,9 +11,6 @@ use crate::error::{CommitError, Error, ReadError, Result, WriteError};
 use crate::session::Session;
 use crate::session::key::{Codec, Counter, IntoValue, Key, Register, Set};
 
-/// The first wire version whose nodes read the overflow of a session.
-const OVERFLOW_SINCE: u8 = 5;
-
 /// Maximum length of a label. JSON makes it up to six times as many bytes, which a list accepts.
 const LABEL_CHARACTERS_MAX: usize = 160;
 
@@ -242,7 +239,6 @@ impl Session {
         // Rule overflow-registers (A6).
         if matches!(edit, Edit::SetRegister(..) | Edit::CompareAndSet { .. })
             && !working.data.attributes.contains_key(edit.name())
-            && self.repository().driver.peers.protocol() >= OVERFLOW_SINCE
             && let Some(begin) =
                 working.data.begin_overflow(&self.repository().config.session().limits)
         {

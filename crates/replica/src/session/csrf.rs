@@ -12,9 +12,6 @@ use crate::session::{Session, form_key};
 /// is enough. The first can be checked even while the session is unavailable.
 const SEPARATOR: char = '.';
 
-/// Nodes of earlier wire versions refuse a token with two parts.
-const TWO_PARTS_SINCE: u8 = 5;
-
 impl Session {
     /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and
     /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`](crate::Csrf) checks it. Creates
@@ -40,7 +37,7 @@ impl Session {
         let device = next_device_key(&working);
         drop(working);
         let token = sign(form_key::of_id(&id));
-        match device.filter(|_| repository.driver.peers.protocol() >= TWO_PARTS_SINCE) {
+        match device {
             Some(device) => format!("{token}{SEPARATOR}{}", sign(device)),
             None => token,
         }

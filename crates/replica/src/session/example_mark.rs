@@ -1,7 +1,7 @@
 //! Keeps the sessions of `replica-node`'s example service out of applications (decision 040).
 //!
 //! That service signs anybody in, and writes any attribute. Its sessions cannot have a namespace,
-//! because nodes of release 0.2.0 must serve them too.
+//! because those of earlier releases have none.
 
 use session::reserved::EXAMPLE;
 use session::{AttributeMap, AttributeName, Edit};

@@ -22,9 +22,6 @@ const USER_BYTES_MAX: usize = 255;
 
 const _: () = assert!(USER_BYTES_MAX + NAME_BYTES_MAX + 2 <= session::USER_NAME_BYTES_MAX);
 
-/// The first wire version whose nodes accept longer names for users than for attributes.
-const LONG_USERS_SINCE: u8 = 5;
-
 /// Delimits the namespace in a stored user name.
 const SEPARATOR: char = '\0';
 
@@ -75,16 +72,12 @@ impl Namespace {
         ))
     }
 
-    /// The name under which nodes that speak this wire version store a user.
-    pub(super) fn user(&self, name: &str, wire_version: u8) -> Result<UserName, NameError> {
+    /// The name under which nodes store a user.
+    pub(super) fn user(&self, name: &str) -> Result<UserName, NameError> {
         if !(1..=USER_BYTES_MAX).contains(&name.len()) {
             return Err(NameError { bytes: name.len() });
         }
-        let stored = self.qualify(name);
-        if wire_version < LONG_USERS_SINCE && stored.len() > session::NAME_BYTES_MAX {
-            return Err(NameError { bytes: stored.len() });
-        }
-        UserName::new(&*stored)
+        UserName::new(&*self.qualify(name))
     }
 
     /// A name that no other namespace has.
@@ -134,25 +127,22 @@ mod tests {
         let names = ["ada", "\0a\0ada", "\0\0ada", "\0", "a\0ada"];
         let mut stored = BTreeSet::new();
         for (namespace, name) in namespaces.iter().flat_map(|n| names.map(|name| (n, name))) {
-            let user = namespace.user(name, 4).unwrap();
+            let user = namespace.user(name).unwrap();
             assert_eq!(without_namespace(user.clone()).as_str(), name);
             assert!(stored.insert(user), "{namespace:?} {name:?}");
         }
-        assert_eq!(namespaces[0].user("ada", 4).unwrap().as_str(), "ada");
+        assert_eq!(namespaces[0].user("ada").unwrap().as_str(), "ada");
         for namespace in &namespaces {
-            assert!(namespace.user("", 4).is_err());
+            assert!(namespace.user("").is_err());
         }
-        assert_eq!(namespaces[1].user(&"x".repeat(126), 4).unwrap_err().bytes, 129);
     }
 
     #[test]
-    fn long_user_names_begin_with_wire_version_5() {
-        assert!(Namespace::default().user(&"x".repeat(128), 4).is_ok());
-        assert!(Namespace::default().user(&"x".repeat(129), 4).is_err());
+    fn bound_user_bytes_max() {
         for namespace in [Namespace::default(), Namespace("n".repeat(NAME_BYTES_MAX))] {
             let longest = "x".repeat(255);
-            assert_eq!(without_namespace(namespace.user(&longest, 5).unwrap()).as_str(), longest);
-            assert_eq!(namespace.user(&"x".repeat(256), 5).unwrap_err().bytes, 256);
+            assert_eq!(without_namespace(namespace.user(&longest).unwrap()).as_str(), longest);
+            assert_eq!(namespace.user(&"x".repeat(256)).unwrap_err().bytes, 256);
         }
     }
 }

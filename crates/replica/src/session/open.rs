@@ -116,8 +116,8 @@ impl Session {
     /// This [new session](crate::Replica::new_session_with) gets no absolute timeout.
     #[doc(hidden)]
     pub fn make_rolling(&self) {
-        let life_ms = self.repository().rolling_life_ms();
-        self.working().plan.lifetime.absolute_ms = Some(life_ms);
+        // Rule hard-deadline (T1).
+        self.working().plan.lifetime.absolute_ms = Some(session::ROLLING_LIFE_MS);
     }
 
     /// Notes that this [new session](crate::Replica::new_session_with) continues an ended session

@@ -228,7 +228,7 @@ impl Repository {
                 (valid_ms, valid_ms)
             }
             Validity::Rolling(pause) => {
-                (self.clamp_ms(pause, TimeLimit::RollingPause), self.rolling_life_ms())
+                (self.clamp_ms(pause, TimeLimit::RollingPause), session::ROLLING_LIFE_MS)
             }
         };
         let mut edits = vec![Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into())];

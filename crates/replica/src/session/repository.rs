@@ -58,7 +58,7 @@ impl Repository {
 
     /// The name under which nodes store a user of this application.
     pub(crate) fn user_name(&self, name: &str) -> Result<UserName, NameError> {
-        self.application.namespace.user(name, self.driver.peers.protocol())
+        self.application.namespace.user(name)
     }
 
     // --- version tokens ---

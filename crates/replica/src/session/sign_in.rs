@@ -70,8 +70,6 @@ impl SignIn {
 
     /// Like [`remember`](Self::remember), but each use of the session starts the time again. The
     /// visitor stays signed in until they stay away for longer than `pause`, at most 30 days.
-    ///
-    /// Until the cluster speaks wire version 7, such a login lasts for at most 30 days.
     pub fn remember_rolling(mut self, pause: Duration) -> Self {
         self.remember = Some(Validity::Rolling(pause));
         self
@@ -106,8 +104,7 @@ impl Session {
     /// session that the other one gave the same user.
     ///
     /// # Errors
-    /// The user's name is empty or longer than 255 bytes; 128 until the cluster speaks wire version
-    /// 5.
+    /// The user's name is empty or longer than 255 bytes.
     pub fn sign_in(&self, user: &str) -> Result<()> {
         self.sign_in_with(user, SignIn::new())
     }

@@ -127,7 +127,7 @@ pub struct MemberStatus {
     pub leaving: bool,
     /// Latest wire version that its process supports.
     pub version: u8,
-    /// True if it writes a log of its sessions; `None` if it has not said, as earlier releases.
+    /// True if it writes a log of its sessions; `None` if it has not said.
     pub has_log: Option<bool>,
     /// Its release; `None` if it is not connected, or older than 0.3.0.
     pub release: Option<String>,
@@ -235,7 +235,7 @@ impl Replica {
             is_in_transition: view.next_layout().is_some(),
             backups: backups.map(|backups| backups.wanted),
             backups_possible: backups.map(|backups| backups.possible),
-            protocol: driver.peers.protocol(),
+            protocol: view.protocol,
             protocol_possible: view.possible_protocol(),
             group: progress.group,
             voters: progress.voters.iter().map(ToString::to_string).collect(),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::wire::{Frame, Hello, WIRE_VERSION};
+use protocol::wire::{Frame, Hello};
 use protocol::{Envelope, Lifecycle, MemoryPressure, Message};
 use replica::config::Address;
 use replica::{CommitError, Error};
@@ -78,7 +78,7 @@ impl Impostor {
                 let message = Message::Fetched { request, synced: false, delta: None };
                 let (from, to) = (self.hello.incarnation, envelope.from);
                 let answer = Frame::Envelope(Envelope { from, to, message, ..envelope });
-                let bytes = answer.encode(WIRE_VERSION).into();
+                let bytes = answer.encode().into();
                 self.endpoint.try_send(&self.victim, Lane::Live, bytes).unwrap();
             }
         }
@@ -116,7 +116,7 @@ impl Impostor {
             memory_pressure: MemoryPressure::Low,
             message,
         };
-        Frame::Envelope(envelope).encode(WIRE_VERSION)
+        Frame::Envelope(envelope).encode()
     }
 }
 

@@ -211,28 +211,16 @@ async fn a_client_with_a_header_that_lost_its_new_id_signs_in_at_once() {
     }
 }
 
-/// Until fixed members have announced their version, they may run the previous release.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_form_of_wire_version_4_stays_valid_in_version_5() {
-    let mut cluster = Cluster::new(Members::Fixed, 3, "");
-    for number in [1, 2] {
-        cluster.start_node(number).await;
-    }
+/// A fixed member of release 0.3.0 issues only the first part until it has met all members.
+#[tokio::test]
+async fn a_form_with_only_the_first_part_of_its_token_is_valid() {
+    let mut cluster = Cluster::new(Members::Fixed, 1, "");
+    cluster.start_node(1).await;
     cluster.node(1).ready().await;
-    let mut browser = visited(cluster.app(1), "/remember").await;
-    let before_renewal = browser.ok(cluster.app(1), "/form").await;
-    browser.ok(cluster.app(1), "/renew").await;
-    let after_renewal = browser.ok(cluster.app(1), "/form").await;
-    assert!(!after_renewal.contains('.'), "the previous release refuses a second part");
-
-    cluster.start_node(3).await;
-    cluster.settled().await;
-    let new = browser.ok(cluster.app(3), "/form").await;
-    assert_eq!(new.split_once('.').map(|(first, _)| first), Some(&*after_renewal));
-    for app in cluster.apps() {
-        for csrf in [&before_renewal, &after_renewal, &new] {
-            browser.ok(app, &format!("/submit?csrf={csrf}")).await;
-        }
-        browser.expect(app, "/submit?csrf=x.x", StatusCode::FORBIDDEN).await;
-    }
+    let app = cluster.app(1);
+    let mut browser = visited(app, "/remember").await;
+    let token = browser.ok(app, "/form").await;
+    let (first_part, _) = token.split_once('.').unwrap();
+    browser.ok(app, &format!("/submit?csrf={first_part}")).await;
+    browser.expect(app, "/submit?csrf=x.x", StatusCode::FORBIDDEN).await;
 }

@@ -8,7 +8,6 @@ use replica::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, Members};
 use crate::support::{reopen, signed_in};
 
 async fn new_session() -> Session {
@@ -171,15 +170,4 @@ async fn registers_without_a_name_of_their_own_behave_like_others_on_all_nodes()
     let values = [399, 400, 401, 402].map(|round| renewed.get(state(round)).unwrap());
     assert_eq!(values, [None, Some(1), Some(1), Some(2)]);
     assert_eq!(renewed.user().unwrap().as_str().len(), 255);
-}
-
-/// The other members have never announced their version, so they may run the previous release.
-#[tokio::test]
-async fn wire_version_4_has_neither_long_user_names_nor_an_overflow() {
-    let mut cluster = Cluster::new(Members::Fixed, 3, "");
-    cluster.start_node(1).await;
-    let session = cluster.node(1).new_session();
-    assert!(matches!(session.sign_in(&"u".repeat(129)), Err(Error::Write(WriteError::Name(_)))));
-    let round = |round| session.set(state(round), 0).and_then(|()| session.remove(state(round)));
-    assert_eq!((0..400).position(|number| round(number).is_err()), Some(320));
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::limits::{FRESH_MS, LASTING_KEYS_VERSION};
+use crate::limits::FRESH_MS;
 use crate::test_host::{Keyspace, TestHost};
 
 const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
@@ -14,7 +14,7 @@ const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
 async fn old_string() -> Keyspace {
     let node = TestHost::new();
     let keys = node.keyspace();
-    keys.host().set_wire_version(LASTING_KEYS_VERSION - 1);
+    keys.host().write_short_records();
     set(&keys).await;
     node.advance_clock(Duration::from_millis(FRESH_MS));
     keys
@@ -62,7 +62,7 @@ async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
 async fn only_a_fresh_string_that_lives_on_is_overwritten_directly() {
     let node = TestHost::new();
     let keys = node.keyspace();
-    keys.host().set_wire_version(LASTING_KEYS_VERSION - 1);
+    keys.host().write_short_records();
     let is_direct = |expiry| keys.overwriting(KEY, b"bob", expiry).is_some();
     assert!(!is_direct(Expiry::Never), "it does not exist");
     keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::MemberName;
-use protocol::wire::WIRE_VERSION;
 
 use crate::{
     ClusterSnapshot, RaftTransport, RaftTransportError, RequestSender, ResponseFuture, Voter,
@@ -84,9 +83,5 @@ impl RaftTransport for MemoryLink {
             }
             if is_cut() { Err(RaftTransportError::ConnectionLost(to.clone())) } else { Ok(answer) }
         })
-    }
-
-    fn wire_version_for(&self, _: &MemberName) -> u8 {
-        WIRE_VERSION
     }
 }

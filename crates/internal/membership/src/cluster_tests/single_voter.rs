@@ -26,7 +26,7 @@ async fn rejection_of(
     request: RaftRequest,
 ) -> Option<RequestRejection> {
     let sender = RequestSender { name: "n9".into(), process: Ok(0) };
-    let request = wire::encode(WIRE_VERSION, &(header, request));
+    let request = wire::encode(&(header, request));
     let reply = voter.handle_request(&sender, &request).await;
     let RaftResponse::Rejected(rejection) = wire::decode(&reply.answer).unwrap() else {
         return None;

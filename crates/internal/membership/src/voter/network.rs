@@ -99,9 +99,7 @@ impl VoterClient {
         time_limit: Duration,
     ) -> Result<RaftResponse, VoterRequestError> {
         let VoterClients { group, local_id, .. } = self.network;
-        let version = self.network.link.wire_version_for(&self.name);
-        let bytes =
-            wire::encode(version, &(RequestHeader { group, from: local_id, to: self.id }, request));
+        let bytes = wire::encode(&(RequestHeader { group, from: local_id, to: self.id }, request));
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(VoterRequestError::TooLong(bytes.len()));
         }

@@ -63,7 +63,7 @@ impl Voter {
                     RequestRejection::UnknownVoter | RequestRejection::SenderMismatch
                 ) | RaftResponse::Proposed(ProposalResult::Denied(AccessDenied::NotAVoter))
             );
-            VoterResponse { answer: wire::encode(wire::version_of(request), &answer), is_denied }
+            VoterResponse { answer: wire::encode(&answer), is_denied }
         })
     }
 

@@ -34,8 +34,7 @@ impl DepartedMembers {
         for member in &earlier.members {
             let Some(gone) = member.incarnation.filter(|it| !view.contains(*it)) else { continue };
             let is_absent = view.absent.iter().any(|absent| absent.incarnation == gone);
-            let may_return =
-                member.remembers_forwards() && (is_absent || earlier.generation != view.generation);
+            let may_return = is_absent || earlier.generation != view.generation;
             let member = member.clone();
             self.departed.insert(gone, DepartedMember { member, since: now, may_return });
         }

@@ -352,12 +352,7 @@ impl ForwardedCommits {
         let is_self = |member: &&Member| member.name == *name;
         let own = earlier.members.iter().find(is_self).zip(view.members.iter().find(is_self));
         let is_recognised = own.is_some_and(|(before, after)| before.continues_as(after));
-        self.give_up(|outgoing| {
-            let is_target = |member: &&Member| member.incarnation == outgoing.target;
-            let target = earlier.members.iter().find(is_target);
-            outgoing.target.is_some()
-                && (!is_recognised || target.is_some_and(|it| !it.remembers_forwards()))
-        })
+        self.give_up(|outgoing| outgoing.target.is_some() && !is_recognised)
     }
 
     /// Removes the outgoing commits that `is_over` selects, and returns their answers.

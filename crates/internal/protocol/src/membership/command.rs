@@ -76,7 +76,7 @@ pub enum MembershipCommand {
         /// The member.
         incarnation: Incarnation,
     },
-    /// No request waits for this absent process any more (rule V17). Since wire version 5.
+    /// No request waits for this absent process any more (rule V17).
     ExpireAbsent {
         /// Its incarnation as a member.
         incarnation: Incarnation,

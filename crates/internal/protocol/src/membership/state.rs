@@ -137,10 +137,9 @@ impl MembershipState {
         self.view.epoch = index;
         self.advance_transition(index);
         debug_assert!(
-            self.view.is_restoring()
-                || self.view.layouts.last().is_none_or(|newest| {
-                    !self.has_gap(newest) || self.view.members.iter().all(|member| member.leaving)
-                }),
+            self.view.layouts.last().is_none_or(|newest| {
+                !self.has_gap(newest) || self.view.members.iter().all(|member| member.leaving)
+            }),
             "the newest layout has no empty place while a member stays"
         );
         Ok(())

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
 use smol_str::SmolStr;
 
-use crate::wire_version::{MERGE_VERSION, WIRE_VERSION};
+use crate::wire_version::WIRE_VERSION;
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
 /// [`Incarnation`], not by name.
@@ -89,16 +89,10 @@ impl Member {
         }
     }
 
-    /// True if its process remembers forwarded commits across a change of incarnation, its own or
-    /// the sender's.
-    // Rule requests-outlast-removal (V15).
-    pub(crate) const fn remembers_forwards(&self) -> bool {
-        self.version >= MERGE_VERSION
-    }
-
     /// True if `later` is the same process, and continues the forwarded commits of this member.
+    // Rule requests-outlast-removal (V15).
     pub(crate) fn continues_as(&self, later: &Self) -> bool {
-        self.remembers_forwards() && self.name == later.name && self.start == later.start
+        self.name == later.name && self.start == later.start
     }
 }
 
@@ -149,9 +143,7 @@ pub struct View {
     /// Removed processes that may return with their data, the earliest removal first; at most
     /// [`ABSENT_MAX`](crate::limits::ABSENT_MAX).
     pub absent: Vec<AbsentMember>,
-    /// Wire version that all members support. Check it before you create anything that only a newer
-    /// version can carry. In an agreed view it never decreases; in a fixed view it follows the
-    /// members, see [`note_version`](Self::note_version).
+    /// Wire version on which the members have agreed. It never decreases.
     pub protocol: u8,
 }
 
@@ -191,15 +183,6 @@ impl View {
                 .for_each(|member| member.incarnation = Some(incarnation));
         }
         is_new
-    }
-
-    /// Notes the latest wire version that the fixed member `name` is known to support.
-    // Rule version-overlap (W2).
-    pub fn note_version(&mut self, name: &MemberName, version: u8) {
-        if let Some(member) = self.members.iter_mut().find(|member| member.name == *name) {
-            member.version = version;
-        }
-        self.protocol = self.possible_protocol();
     }
 
     /// True if `incarnation` is the current process of a member.
@@ -245,12 +228,6 @@ impl View {
         let settled: BTreeSet<_> = oldest.members.iter().map(|member| member.incarnation).collect();
         let new = self.members.iter().filter(|member| !settled.contains(&member.incarnation));
         new.filter_map(|member| member.incarnation).collect()
-    }
-
-    /// True while nodes of wire version 5 exchange what their logs hold. No other node may join.
-    #[must_use]
-    pub fn is_restoring(&self) -> bool {
-        matches!(self.layouts.as_slice(), [oldest, _, ..] if oldest.members.is_empty())
     }
 
     /// The only layout, if it has exactly the members. Owners then have all that any member brought.

@@ -10,7 +10,6 @@ use crate::event::{CommitOutcome, CommitReceipt};
 use crate::limits::DIRECT_ACK_ROUND_TRIP_MS_MIN;
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::store::StateRef;
-use crate::wire_version::DIRECT_ACK_VERSION;
 
 impl Node {
     /// Asks the other owners to confirm a commit that this node has just executed.
@@ -18,10 +17,7 @@ impl Node {
     pub(super) fn ask_to_confirm(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let Requester::Peer(requester, request) = requester else { return };
         let key = commit.key;
-        if !self.is_distant(requester)
-            || !self.needs_only_acks(commit)
-            || self.cluster.view.protocol < DIRECT_ACK_VERSION
-        {
+        if !self.is_distant(requester) || !self.needs_only_acks(commit) {
             return;
         }
         let mut backups = self.owners(key);

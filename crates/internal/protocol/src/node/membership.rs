@@ -114,9 +114,8 @@ impl Node {
     }
 
     /// The absent processes that this node no longer waits for. The leader proposes
-    /// [`ExpireAbsent`](crate::MembershipCommand::ExpireAbsent) for each,
-    /// so that nodes that start later do not wait
-    /// again. There are none while members use a wire version without that command.
+    /// [`ExpireAbsent`](crate::MembershipCommand::ExpireAbsent) for each, so that nodes that start
+    /// later do not wait again.
     // Rule absent-entries-expire (V17).
     pub fn expired_absent(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
         self.doubts.expired_absent(&self.cluster, now)

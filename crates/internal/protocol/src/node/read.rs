@@ -20,7 +20,6 @@ use crate::violation::Violation;
 
 impl Node {
     /// Reads the first page of a range. [`Event::RangeRead`] answers, at once or by `deadline`.
-    /// Other nodes understand the request only in wire version 5.
     // Rule range-reads (N5).
     pub fn read_range(&mut self, ticket: Ticket, range: KeyRange, deadline: Time, now: Time) {
         if !self.store.holds(range.first.slot()) {

@@ -17,9 +17,7 @@ use serde::{Deserialize, Serialize};
 use session::{HybridClock, Time};
 
 use super::processes::processes_of;
-use super::{
-    KnownProcesses, LogHistory, LogReport, LogState, LogStatus, ProcessList, Processes, Stop,
-};
+use super::{KnownProcesses, LogHistory, LogReport, ProcessList, Processes, Stop};
 use crate::limits::{LATER_STOP_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX};
 use crate::membership::{MemberName, View};
 use crate::rules::{Rule, Rules};
@@ -290,19 +288,6 @@ impl OwnLog {
     // Rule known-processes (J5).
     pub fn handle_list(&mut self, peer: MemberName, list: ProcessList) {
         self.early_lists.insert(peer, list);
-    }
-
-    /// A node of wire version 5 has said this of its log before it joined. It sends no list.
-    pub fn handle_released_log(&mut self, peer: &MemberName, log: &LogStatus, now: Time) {
-        let Some((present, earlier)) = log.history.starts.split_last() else { return };
-        let Some(view) = log.history.view.as_ref().filter(|_| log.state != LogState::TooOld) else {
-            return;
-        };
-        let mut known = KnownProcesses::default();
-        known.note_running(&view.members, now);
-        known.note_running(&[(*present, peer.clone())].into(), now);
-        earlier.iter().for_each(|start| known.settle(*start, peer, now));
-        self.summary.processes.merge(known, &self.members);
     }
 
     /// Does without the logs of these processes. The members follow.

@@ -2,7 +2,7 @@
 
 use protocol::limits::{COMPANIONS_MS, FORWARD_HOLD_MS, TICK_MS};
 use protocol::{
-    Ack, Commit, CommitOutcome, Doubt, Event, MembershipCommand, Message, OpenOutcome, Ticket, View,
+    Ack, Commit, CommitOutcome, Doubt, Event, MembershipCommand, Message, OpenOutcome, Ticket,
 };
 use session::{Edit, SessionKey, VersionVector};
 
@@ -153,22 +153,6 @@ fn a_write_that_has_waited_is_not_forwarded_at_the_last_moment() {
     net.lose(|envelope| is_answer(&envelope.message));
     net.rejoin(2);
     assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(Doubt::NoCoordinator));
-}
-
-/// Tests rule execute-once (F1): a released owner forgets a sender that is removed.
-#[test]
-fn a_write_is_not_repeated_to_an_owner_of_wire_version_4() {
-    let (mut net, _, ticket) = with_forwarded_addition(is_answer);
-    net.hold_views();
-    net.decide(MembershipCommand::Drain { incarnation: net.incarnation(1) }).expect("a member");
-    let mut view: View = net.view().clone();
-    view.members[0].version = 4;
-    net.deliver_given_view(2, view);
-    net.remove(net.incarnation(2));
-    net.release_views();
-    net.lose_nothing();
-    net.rejoin(2);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
 }
 
 /// Tests rule requests-outlast-removal (V15).

@@ -13,8 +13,8 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{HEARTBEAT_MS, TICK_MS};
+use protocol::wire::Frame;
 use protocol::wire::parts::{self, Assembler};
-use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
     MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Ticket, View,
@@ -430,7 +430,7 @@ impl Net {
             let lost = self.loses.as_mut().is_some_and(|loses| loses(&envelope));
             self.log.push(envelope.clone());
             if let Some(to) = to.filter(|_| !lost) {
-                let frame = Frame::Envelope(envelope).encode(WIRE_VERSION);
+                let frame = Frame::Envelope(envelope).encode();
                 self.post(host, to, Payload::Frame(frame));
             }
         }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use protocol::wire::{Frame, Hello, Publication, WIRE_VERSION_MIN};
+use protocol::wire::{Frame, Hello, Publication};
 use protocol::{
     Ack, AckReport, Batch, Commit, CommitOutcome, CommitReceipt, Copies, DeltaRefusal, Digest,
     Envelope, Heartbeat, KeyRange, Lifecycle, MemoryPressure, Message, Supply, UserSession,
@@ -169,7 +169,6 @@ fn live_messages() -> Vec<(String, Message)> {
     let refused = refusals().into_iter().map(|refusal| (key, refusal)).collect();
     let delta = session().extract(key, &VersionVector::new());
     let mut messages = vec![
-        ("deltas".into(), Message::Deltas(Batch { number: 7, deltas: deltas() })),
         ("ack".into(), Message::Ack { batch: 7, refused }),
         ("fetch".into(), Message::Fetch { request: 300, key, have: version(&[(1, 0)]) }),
         ("fetched".into(), Message::Fetched { request: 300, synced: true, delta: Some(delta) }),
@@ -228,7 +227,7 @@ fn frame_of(message: Message) -> Frame {
     Frame::Envelope(Envelope { generation, epoch, from, to, shard, memory_pressure, message })
 }
 
-/// One frame per message of the oldest wire version, and heartbeats.
+/// At least one frame of each kind, and one for each message.
 pub(crate) fn frames() -> Vec<(String, Frame)> {
     let messages = live_messages().into_iter().chain(repair_messages());
     let mut frames: Vec<_> = messages.map(|(label, message)| (label, frame_of(message))).collect();
@@ -237,26 +236,31 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         frames.push((format!("heartbeat-{label}"), Frame::Heartbeat(beat)));
     }
     frames.push(("membership-message".to_owned(), Frame::MembershipMessage(b"any bytes".to_vec())));
+    frames.push(("compact-batch".to_owned(), batch(300)));
+    frames.extend(key_frames());
+    frames.extend(confirmation_frames());
+    frames.extend(operator_frames());
     frames
 }
 
-/// The frames that wire version 5 has added.
-pub(crate) fn frames_since_5() -> Vec<(String, Frame)> {
+/// A batch with deltas of each kind.
+pub(crate) fn batch(number: u64) -> Frame {
+    frame_of(Message::Deltas(Batch { number, deltas: deltas() }))
+}
+
+fn key_frames() -> Vec<(String, Frame)> {
     let range = KeyRange { first: KEY, last: SessionKey([0xac; 16]), namespace: "shop".into() };
     let deltas = vec![session().extract(KEY, &VersionVector::new())];
     let page = Message::FetchedRange { request: 300, synced: true, deltas, next: Some(KEY) };
     let publication = Publication { channel: "news".into(), payload: "any bytes".into() };
-    let batch = Message::Deltas(Batch { number: 300, deltas: self::deltas() });
     vec![
-        ("compact-batch".into(), frame_of(batch)),
         ("fetch-range".into(), frame_of(Message::FetchRange { request: 300, range })),
         ("fetched-range".into(), frame_of(page)),
         ("publication".into(), Frame::Publication(publication)),
     ]
 }
 
-/// The frames that wire version 6 has added.
-pub(crate) fn frames_since_6() -> Vec<(String, Frame)> {
+fn confirmation_frames() -> Vec<(String, Frame)> {
     let other = Incarnation::of_start(NOW.plus(20), 2);
     let report = AckReport { asked: 2, got: 2 };
     let receipt = CommitReceipt { version: session().version, report };
@@ -266,8 +270,7 @@ pub(crate) fn frames_since_6() -> Vec<(String, Frame)> {
     vec![("confirm".into(), frame_of(confirm)), ("confirmed".into(), frame_of(confirmed))]
 }
 
-/// The frames that wire version 7 has added.
-pub(crate) fn frames_since_7() -> Vec<(String, Frame)> {
+fn operator_frames() -> Vec<(String, Frame)> {
     let profile = protocol::NodeProfile {
         release: "0.3.0".to_owned(),
         memory: protocol::MemoryUse { bytes: 300, bytes_max: 1 << 24 },
@@ -283,14 +286,14 @@ pub(crate) fn frames_since_7() -> Vec<(String, Frame)> {
     ]
 }
 
-/// One introduction per kind.
+/// One introduction per kind, with the versions of release 0.3.0.
 pub(crate) fn hellos() -> Vec<(String, Hello)> {
     let two = NonZeroU16::new(2).expect("two");
     [("all", Copies::All), ("two", Copies::Count(two))]
         .map(|(label, copies)| {
             let (incarnation, view_hash) = (Incarnation::of_start(NOW, 0), 0x0123_4567_89ab_cdef);
-            let (version, version_min) = (WIRE_VERSION_MIN, WIRE_VERSION_MIN);
-            let hello = Hello { version, version_min, incarnation, shards: 16, copies, view_hash };
+            let hello =
+                Hello { version: 7, version_min: 4, incarnation, shards: 16, copies, view_hash };
             (format!("hello-{label}"), hello)
         })
         .into()

@@ -104,11 +104,6 @@ async fn inspect_redis(scope: &Scope<'_>) -> Result<Option<OtherClients>, String
     if scope.request.to == Side::Redis {
         return Ok(None);
     }
-    if !scope.keyspace.is_upgraded() {
-        return Err("the cluster cannot hold all kinds of keys yet; upgrade all nodes, run \
-                    `replica-node upgrade`, and repeat"
-            .to_owned());
-    }
     Ok(Some(OtherClients::watch(scope).await))
 }
 

@@ -1,18 +1,15 @@
 //! Keeps the locks of Symfony valid that release 0.2.0 has stored, which had no Lua.
 //!
 //! Symfony's scripts keep a lock in a sorted set. That release recognised them by their SHA-1, and
-//! kept a [`SharedLock`](keyspace::SharedLock) instead. So this release does the same while such a
-//! node may be a member, and for each lock that still has that form.
+//! kept a [`SharedLock`](keyspace::SharedLock) instead. A fixed member of release 0.3.0 does the same
+//! until it has met all members. Such a lock keeps its form until it is free.
 
-use keyspace::{Host as _, Key, KeyspaceError, Kind};
+use keyspace::{Key, KeyspaceError, Kind};
 use resp::{Reply, Script};
 
 use super::ScriptError;
 use crate::refusals::Refusal;
 use crate::server::Shared;
-
-/// From this wire version on, every member runs Lua.
-const LUA_VERSION: u8 = 7;
 
 /// What the holder of a token does. Times are milliseconds.
 #[derive(Clone, Copy)]
@@ -33,10 +30,7 @@ pub(super) async fn run_in_old_form(
     let Some((step, token)) = step_of(script) else { return Ok(None) };
     let keys = &shared.keyspace;
     let lock = keys.shared_lock(key, token);
-    let may_have_old_member = shared.replica.wire_version() < LUA_VERSION;
-    if keys.kind(key).await? == Some(Kind::SortedSet)
-        || !(may_have_old_member || lock.is_in_use().await?)
-    {
+    if keys.kind(key).await? == Some(Kind::SortedSet) || !lock.is_in_use().await? {
         return Ok(None);
     }
     let is_done = match step {

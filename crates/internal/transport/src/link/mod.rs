@@ -33,8 +33,8 @@ use crate::link::lane::{Lane, ReadEnd};
 use crate::link::pair::Peer;
 use crate::link::queue::{LaneQueue, write_lane};
 use crate::link::stall::StallWatch;
+use crate::random;
 use crate::tls::revocation::Revocations;
-use crate::{random, tls};
 
 /// Time to send the queued frames of a link that has reached its maximum age.
 const AGED_FLUSH: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl Link {
     pub(crate) fn new(Candidate { control, data }: &Candidate, limits: &Limits) -> Self {
         let queue = |lane| {
             // The frames between shards begin with an address, and there are many of them.
-            let shortens = lane != Lane::Control && tls::has_lanes_2(&data.connection);
+            let shortens = lane != Lane::Control;
             Arc::new(LaneQueue::new(limits.lane_queue_bytes_max, Encoder::new(shortens)))
         };
         Self {

@@ -81,14 +81,9 @@ impl Purpose {
     }
 }
 
-/// Like `replica-lanes/1`, with short headers of frames, and the numbers of revocation lists may
-/// exceed 64 bits.
+/// The name that all nodes with a common wire version choose. `replica-lanes/1` is still offered, so
+/// that a node of the first release gets as far as the introduction, whose refusal names the remedy.
 const LANES_2: &[u8] = b"replica-lanes/2";
-
-/// False for release 0.1.0, which ends a link that brings a short header or a long number.
-pub(crate) fn has_lanes_2(connection: &Connection) -> bool {
-    protocol_of(connection).is_some_and(|agreed| agreed == LANES_2)
-}
 
 fn protocol_of(connection: &Connection) -> Option<Vec<u8>> {
     connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol

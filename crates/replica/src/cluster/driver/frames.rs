@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use protocol::limits::COMPACT_BYTES_MAX;
-use protocol::wire::parts::{self, Assembler, PARTS_VERSION};
+use protocol::wire::parts::{self, Assembler};
 use protocol::wire::{Frame, WireError};
 use transport::{NodeName, SendError};
 
@@ -107,28 +107,16 @@ impl Driver {
     /// Returns false if the frame was dropped. Callers need no retry: the protocol repeats requests
     /// and extracts deltas again.
     pub(super) fn send(&self, peer: &NodeName, lane: transport::Lane, frame: &Frame) -> bool {
-        self.send_in(self.peers.version_for(peer), peer, lane, frame)
-    }
-
-    /// The same in this wire version.
-    pub(super) fn send_in(
-        &self,
-        version: u8,
-        peer: &NodeName,
-        lane: transport::Lane,
-        frame: &Frame,
-    ) -> bool {
         thread_local! {
             static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
         }
         let (sent, bytes) = BUFFER.with_borrow_mut(|buffer| {
-            frame.encode_into(version, buffer);
-            let sent =
-                if parts::needs_parts(buffer) && self.peers.common_version(peer) >= PARTS_VERSION {
-                    self.endpoint.try_send_all(peer, lane, &parts::split(buffer))
-                } else {
-                    self.endpoint.try_send_slice(peer, lane, buffer)
-                };
+            frame.encode_into(buffer);
+            let sent = if parts::needs_parts(buffer) {
+                self.endpoint.try_send_all(peer, lane, &parts::split(buffer))
+            } else {
+                self.endpoint.try_send_slice(peer, lane, buffer)
+            };
             let bytes = buffer.len();
             buffer.clear();
             buffer.shrink_to(COMPACT_BYTES_MAX);
@@ -141,8 +129,8 @@ impl Driver {
             Err(SendError::TooLarge) => {
                 self.meters.sends_too_large.count();
                 tracing::error!(
-                    "a message of {bytes} bytes is too long for {peer}: upgrade that node if it has \
-                     an earlier release, or else delete the key that has grown to this size"
+                    "a message of {bytes} bytes is too long for {peer}: delete the key that has \
+                     grown to this size"
                 );
             }
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use keyspace::{MESSAGES_WAITING_MAX, Message};
-use protocol::wire::{Frame, KEYS_VERSION, Publication};
+use protocol::wire::{Frame, Publication};
 use protocol::{Event, KeyRange, Node, RangePage};
 use session::SessionKey;
 use tokio::sync::broadcast;
@@ -17,7 +17,7 @@ impl Driver {
         key: SessionKey,
         read: impl FnOnce(&Node) -> R,
     ) -> Option<R> {
-        if self.is_closed() || self.holds_requests() || !self.peers.serves_keys() {
+        if self.is_closed() || self.holds_requests() {
             return None;
         }
         self.read_shard(key, |node| node.serves_alone(key).then(|| read(node)))?
@@ -55,8 +55,7 @@ impl Driver {
         let mut dropped = 0;
         for peer in self.peers.members() {
             // A flood of messages must not delay writes.
-            let is_sent = self.peers.version_for(&peer) >= KEYS_VERSION
-                && self.send(&peer, transport::Lane::Bulk, &frame);
+            let is_sent = self.send(&peer, transport::Lane::Bulk, &frame);
             dropped += u64::from(!is_sent);
         }
         dropped

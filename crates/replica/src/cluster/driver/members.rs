@@ -20,14 +20,11 @@ use crate::limits::SHARDS;
 impl Driver {
     /// A peer has connected, and its handshake was accepted.
     pub(crate) fn handle_up(&self, peer: &NodeName, hello: PeerHello) {
-        self.peers.note_version(peer, Some(hello.version));
         let announced = hello.incarnation;
         self.with_cluster(|cluster, now| {
             let name = member_name(peer);
             let incarnation = if self.peers.is_fixed() {
                 if cluster.view.started(&name, announced) {
-                    cluster.view.note_version(&name, hello.version);
-                    self.peers.set_protocol(cluster.view.protocol);
                     let view = cluster.view.clone();
                     self.call_all(|node, now| node.handle_view(view.clone(), now));
                 }
@@ -39,7 +36,7 @@ impl Driver {
             if let Some(incarnation) = incarnation {
                 cluster.liveness.handle_up(&name, incarnation, now);
             }
-            self.expect_profile(peer, hello.version);
+            self.profiles.lock().forget(&name);
             cluster.connections.insert(name, Connection { announced, incarnation });
             // Under the lock, so that the profile precedes the first status.
             self.send_profiles(cluster);
@@ -53,7 +50,6 @@ impl Driver {
             let name = member_name(peer);
             cluster.connections.remove(&name);
             self.profiles.lock().forget(&name);
-            self.peers.note_version(peer, None);
             cluster.liveness.handle_down(&name);
         });
         self.notify_membership(MembershipEvent::Disconnected(peer.clone()));
@@ -71,10 +67,6 @@ impl Driver {
                 log_departure(incarnation, &cluster.view, view);
             }
             cluster.adopt(view);
-            if self.peers.protocol() != view.protocol {
-                tracing::debug!("members use wire version {} from now on", view.protocol);
-                self.peers.set_protocol(view.protocol);
-            }
             if before != after {
                 self.standing.send_modify(|standing| standing.is_member = false);
                 self.call_all(Node::handle_removal);
@@ -247,7 +239,7 @@ impl Driver {
 
     /// Returns false if the message was dropped.
     pub(crate) fn send_message(&self, peer: &NodeName, message: &MembershipMessage) -> bool {
-        let message = message.to_bytes(self.peers.version_for(peer));
+        let message = message.to_bytes();
         self.send(peer, transport::Lane::Control, &Frame::MembershipMessage(message))
     }
 

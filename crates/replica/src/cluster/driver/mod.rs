@@ -281,10 +281,7 @@ impl Driver {
             let _ = requester.send(answer);
         }
         for Transmit { to, lane, envelope } in output.transmits.drain(..) {
-            let route = self.peers.route(to, &envelope.message);
-            let is_understood =
-                |(_, version): &(NodeName, u8)| *version >= envelope.message.version_min();
-            let Some((peer, version)) = route.filter(is_understood) else {
+            let Some(peer) = self.peers.route(to, &envelope.message) else {
                 self.meters.sends_unlinked.count();
                 continue;
             };
@@ -292,7 +289,7 @@ impl Driver {
                 Lane::Live => transport::Lane::Live,
                 Lane::Bulk => transport::Lane::Bulk,
             };
-            self.send_in(version, &peer, lane, &Frame::Envelope(envelope));
+            self.send(&peer, lane, &Frame::Envelope(envelope));
         }
         for event in output.events.drain(..) {
             self.handle_event(event);

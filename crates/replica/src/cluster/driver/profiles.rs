@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::wire::{Frame, PROFILE_VERSION};
+use protocol::wire::Frame;
 use protocol::{AppliedLimit, MemberName, MemoryUse, NodeProfile, Options};
 use tokio::sync::watch;
 use transport::NodeName;
@@ -35,7 +35,6 @@ pub(super) struct Profiles {
     last_departure: Option<Instant>,
     /// Follows `own.knows_application`. Only a [`Program::PlainNode`] has it.
     is_example_closed: Option<watch::Sender<bool>>,
-    has_warned_of_old_peer: bool,
 }
 
 impl Profiles {
@@ -57,7 +56,6 @@ impl Profiles {
             lacks_members: false,
             last_departure: None,
             is_example_closed: is_plain.then(|| watch::Sender::new(false)),
-            has_warned_of_old_peer: false,
         }
     }
 
@@ -85,19 +83,6 @@ impl Profiles {
             tracing::info!(
                 "{peer} reports an application in this cluster, so the pages and endpoints without \
                  a password now answer 403; app.contract = true would keep them open"
-            );
-        }
-    }
-
-    /// A peer without a profile may be an application, and then accepts the sessions of the example.
-    /// The example stays open, because that peer may as well be a plain node in a rolling upgrade.
-    fn warn_of_old_peer(&mut self, peer: &NodeName) {
-        let is_open = self.is_example_closed.is_some() && !self.own.knows_application;
-        if is_open && !self.has_warned_of_old_peer {
-            self.has_warned_of_old_peer = true;
-            tracing::warn!(
-                "{peer} runs a release before 0.3.0. If it is an application, /login of this node \
-                 lets anybody into it: upgrade that application, or set app.example = false here"
             );
         }
     }
@@ -142,15 +127,6 @@ impl Driver {
         let _ = sender.subscribe().wait_for(|is_closed| *is_closed).await;
     }
 
-    /// A peer has connected, and supports wire versions up to `version`.
-    pub(super) fn expect_profile(&self, peer: &NodeName, version: u8) {
-        let mut profiles = self.profiles.lock();
-        profiles.forget(&member_name(peer));
-        if version < PROFILE_VERSION {
-            profiles.warn_of_old_peer(peer);
-        }
-    }
-
     pub(super) fn handle_profile(&self, peer: &NodeName, profile: NodeProfile) {
         if profile.knows_application {
             self.profiles.lock().note_application(peer);
@@ -185,11 +161,7 @@ impl Driver {
     /// Returns false if the profile must be sent again.
     fn send_profile(&self, peer: &MemberName, profile: &NodeProfile) -> bool {
         let Ok(peer) = peer.0.parse() else { return true };
-        let version = self.peers.common_version(&peer);
-        if version < PROFILE_VERSION {
-            return true;
-        }
-        let bytes = Frame::Profile(Box::new(profile.clone())).encode(version);
+        let bytes = Frame::Profile(Box::new(profile.clone())).encode();
         self.endpoint.try_send_slice(&peer, transport::Lane::Control, &bytes).is_ok()
     }
 

@@ -167,7 +167,7 @@ impl Healing {
             is_member: known.can_continue_view(),
             leads: known.leads(),
             stuck_ms: self.stuck_ms.max(blocked_ms),
-            other_views: known.cluster.other_views().filter(|view| !view.is_restoring()).collect(),
+            other_views: known.cluster.other_views().collect(),
             outranked_ms: self.outranked_ms,
             seeds: known.seeds.answers(&reached.keys().cloned().collect()),
             has_founding_majority: known.has_founding_majority()

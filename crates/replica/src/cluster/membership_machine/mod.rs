@@ -260,10 +260,6 @@ impl MembershipMachine {
         details: Option<NodeDetails>,
         addition: Addition,
     ) {
-        // A node of wire version 5 sends its log until it has found a cluster.
-        if let (Addition::None, Some(log)) = (&addition, self.known.peers.released_log(&peer)) {
-            self.output.push(Action::TakeReleasedLog(peer.clone(), Box::new(log.clone())));
-        }
         self.leader.handle_status(&self.known, incarnation, &status, details);
         self.known.peers.handle_status(peer, status, details, addition, self.known.observed.now);
     }

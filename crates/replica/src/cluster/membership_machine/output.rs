@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use membership::voters::VoterChange;
 use membership::{MembershipMessage, RaftGroup};
-use protocol::persistence::{ListId, LogStatus, Unrestored};
+use protocol::persistence::{ListId, Unrestored};
 use protocol::{MemberName, MembershipCommand, View};
 use session::Incarnation;
 
@@ -57,8 +57,6 @@ pub(crate) enum Action {
 
     /// Send the log's list of processes: `handle_list_sent`.
     SendList(MemberName, ListId),
-    /// Tell the log that the cluster has the ends of that node's log of wire version 5.
-    TakeReleasedLog(MemberName, Box<LogStatus>),
     /// Write the members to `node.data_dir`.
     Record(LastCluster),
     /// Count a snapshot that was not accepted.

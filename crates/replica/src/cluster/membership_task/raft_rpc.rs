@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use membership::{MembershipMessage, RaftTransport, RaftTransportError, ResponseFuture};
 use parking_lot::Mutex;
 use protocol::MemberName;
-use protocol::wire::WIRE_VERSION_MIN;
 use tokio::sync::oneshot;
 use transport::NodeName;
 
@@ -79,11 +78,5 @@ impl RaftRpc {
 impl RaftTransport for RaftRpc {
     fn request<'a>(&'a self, to: &'a MemberName, request: Vec<u8>) -> ResponseFuture<'a> {
         Box::pin(self.send(to, request))
-    }
-
-    fn wire_version_for(&self, to: &MemberName) -> u8 {
-        let peer: Option<NodeName> = to.0.parse().ok();
-        let version = peer.zip(self.driver.upgrade());
-        version.map_or(WIRE_VERSION_MIN, |(peer, driver)| driver.peers.version_for(&peer))
     }
 }

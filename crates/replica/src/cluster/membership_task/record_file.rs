@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{MemberName, View};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -14,6 +13,9 @@ const FILE: &str = "members.json";
 
 /// The Raft log of the releases that kept it on disk. It stays untouched, so that they still start.
 const RAFT_FILE: &str = "raft.redb";
+
+/// The wire version of the last release that wrote [`RAFT_FILE`].
+const RAFT_FILE_VERSION: u8 = 4;
 
 /// A task writes each change, if the record is kept.
 #[derive(Default)]
@@ -33,7 +35,7 @@ impl RecordFile {
         }
         let path = data_dir.join(FILE);
         let last = read(&path).filter(|last| last.members.contains(name));
-        let is_upgraded = last.as_ref().is_some_and(|last| last.wire_version > WIRE_VERSION_MIN);
+        let is_upgraded = last.as_ref().is_some_and(|last| last.wire_version > RAFT_FILE_VERSION);
         let released = (has_raft_file && !is_upgraded).then(|| read_raft_file(data_dir, name));
         let released = released.flatten();
         // A damaged record may have named later members than the Raft file.
@@ -96,7 +98,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use protocol::Copies;
-    use protocol::wire::WIRE_VERSION;
 
     use super::*;
 
@@ -119,17 +120,5 @@ mod tests {
         assert!(open().1.is_majority(&names("abcd"), 7));
         std::fs::write(folder.path().join(FILE), "{").unwrap();
         assert!(!open().1.is_majority(&names("a"), 1), "a damaged record may have named others");
-    }
-
-    #[tokio::test]
-    async fn a_directory_of_the_previous_release_keeps_its_wire_version_until_the_upgrade() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || RecordFile::open(Some(folder.path()), &"a".into(), false);
-        assert_eq!(open().1.founding_version(), WIRE_VERSION);
-        std::fs::write(folder.path().join(RAFT_FILE), "").unwrap();
-        let (_, mut record) = open();
-        assert_eq!(record.founding_version(), WIRE_VERSION_MIN);
-        record.update(&View { protocol: WIRE_VERSION, ..View::fixed(names("a"), Copies::All) });
-        assert_eq!(record.founding_version(), WIRE_VERSION);
     }
 }

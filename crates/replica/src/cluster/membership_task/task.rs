@@ -185,15 +185,15 @@ impl MembershipTask {
     fn observe(&mut self) {
         let peers = &self.driver.peers;
         let cluster = peers.cluster();
-        let connections = cluster.connections.iter().filter_map(|(name, connected)| {
+        let connections = cluster.connections.iter().map(|(name, connected)| {
             let connection = Connection {
                 start: connected.announced.0,
-                version: peers.common_version(&node_name(name)?),
+                version: protocol::wire::WIRE_VERSION,
                 is_member: connected.incarnation.is_some(),
                 exchanges_heartbeats: cluster.liveness.is_neighbour(name),
                 memory: self.driver.memory_of(name),
             };
-            Some((name.clone(), connection))
+            (name.clone(), connection)
         });
         self.machine.observe(Observation {
             now: self.started.elapsed(),
@@ -407,11 +407,6 @@ impl MembershipTask {
                     && self.send(&peer, &MembershipMessage::ProcessList(Box::new(list)))
                 {
                     self.machine.handle_list_sent(peer, id);
-                }
-            }
-            Action::TakeReleasedLog(peer, released) => {
-                if let Some(log) = &driver.log {
-                    log.handle_released_log(&peer, &released, driver.clock.cluster_time());
                 }
             }
             Action::Record(last) => self.record_file.write(last),

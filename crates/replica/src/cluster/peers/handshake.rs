@@ -17,8 +17,6 @@ use crate::limits::SHARDS;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerHello {
     pub(crate) incarnation: Incarnation,
-    /// The latest wire version that both processes support.
-    pub(crate) version: u8,
 }
 
 impl PeerDirectory {
@@ -26,12 +24,18 @@ impl PeerDirectory {
     pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<PeerHello, Mismatch> {
         let theirs = Hello::decode(hello).map_err(|error| {
             let WireError::Version(version) = error else { return Mismatch::Wire(error) };
-            Mismatch::HandshakeVersion(version)
+            Mismatch::OlderRelease { version }
         })?;
         let ours = &self.hello;
         let min = theirs.version_min;
         let max = theirs.version;
-        let version = theirs.common_version().ok_or(Mismatch::NoCommonVersion { min, max })?;
+        // Rule version-overlap (W2).
+        if max < WIRE_VERSION_MIN {
+            return Err(Mismatch::OlderRelease { version: max });
+        }
+        if theirs.common_version().is_none() {
+            return Err(Mismatch::NoCommonVersion { min, max });
+        }
         if theirs.view_hash != ours.view_hash {
             return Err(Mismatch::Members);
         }
@@ -42,7 +46,7 @@ impl PeerDirectory {
         if theirs != (Hello { incarnation, version: max, version_min: min, ..ours.clone() }) {
             return Err(Mismatch::Copies);
         }
-        let announced = PeerHello { incarnation, version };
+        let announced = PeerHello { incarnation };
         let cluster = self.cluster.lock();
         if !self.is_fixed {
             let is_replaced = cluster.is_replaced(&member_name(peer), incarnation);
@@ -66,8 +70,12 @@ impl PeerDirectory {
 pub(crate) enum Mismatch {
     #[error("its handshake cannot be decoded: {0}")]
     Wire(WireError),
-    #[error("it speaks wire version {0}, this node {ours}: upgrade it", ours = versions())]
-    HandshakeVersion(u8),
+    #[error(
+        "it speaks wire version {version}, this node {}: first upgrade all nodes to release 0.3.0 \
+         and run `replica-node upgrade`, then start this release",
+        versions()
+    )]
+    OlderRelease { version: u8 },
     #[error(
         "it speaks wire version {}, this node {}: upgrade the older node, through releases that \
          share a wire version",
@@ -159,14 +167,20 @@ mod tests {
         let accept = |version_min, version| {
             a.accept(&b, &Hello { version_min, version, ..right.clone() }.encode())
         };
-        let (ours, min) = (WIRE_VERSION, WIRE_VERSION_MIN);
+        let ours = WIRE_VERSION;
         assert_eq!(accept(ours, ours + 1), Ok(announced(8193)), "the next release");
-        assert_eq!(accept(min, min), Ok(PeerHello { version: min, ..announced(8193) }));
+        assert_eq!(accept(4, 7), Ok(announced(8193)), "release 0.3.0");
         let refused = accept(ours + 1, ours + 2).unwrap_err().to_string();
         let theirs = format!("it speaks wire version {} to {}, this node", ours + 1, ours + 2);
         assert!(refused.starts_with(&theirs), "{refused}");
-        let refused = accept(2, 2).unwrap_err().to_string();
-        assert!(refused.starts_with("it speaks wire version 2, this node"), "{refused}");
+        for (min, max) in [(2, 2), (4, 4), (4, 5), (4, 6)] {
+            let refused = accept(min, max).unwrap_err().to_string();
+            assert!(refused.starts_with(&format!("it speaks wire version {max}, ")), "{refused}");
+            assert!(
+                refused.contains("to release 0.3.0 and run `replica-node upgrade`"),
+                "{refused}"
+            );
+        }
     }
 
     #[test]

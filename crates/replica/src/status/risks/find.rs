@@ -22,7 +22,7 @@ pub(crate) struct Facts {
     pub(super) view: View,
     /// The other members that do not answer.
     pub(super) silent: BTreeSet<MemberName>,
-    /// Of this node and of the connected members, unless they run an earlier release.
+    /// Of this node and of the connected members.
     pub(crate) profiles: BTreeMap<MemberName, Arc<NodeProfile>>,
     pub(crate) progress: Progress,
     /// False for some time after a change of the members: a rollout may be under way.

@@ -274,17 +274,3 @@ fn bound_stops_max() {
     let kept: BTreeSet<u64> = log.summary.stops.iter().map(|stop| stop.sessions).collect();
     assert_eq!((kept.len(), kept), (STOPS_MAX, [6, 7, 8, 9].into()));
 }
-
-#[test]
-fn a_node_of_wire_version_5_counts_with_the_log_that_it_has_described() {
-    for (state, restores) in [(LogState::Waiting, Some(1)), (LogState::TooOld, None)] {
-        let [mut first, second] = [1, 2].map(|start| restart(&running(start, &[&[1, 2]])));
-        let log = LogStatus { history: second.summary.history, state };
-        first.handle_released_log(&name(102), &log, NOW);
-        meet(&mut [&mut first], &observed(NOW));
-        assert_eq!(first.sessions_to_read(), None, "it has yet to bring its ends");
-        first.handle_view(&agreed(60, &[&[101, 102]]), NOW);
-        first.review(&Observed { peers: [(name(102), None)].into(), ..observed(NOW) });
-        assert_eq!(first.sessions_to_read(), restores);
-    }
-}

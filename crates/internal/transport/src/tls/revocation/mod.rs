@@ -361,11 +361,9 @@ impl Revocations {
     async fn send_lists(&self, connection: &Connection) -> ReadEnd {
         let mut newest = self.newest.subscribe();
         let mut sent_lists = NewestLists::default();
-        let takes_long_numbers = tls::has_lanes_2(connection);
         loop {
             let now = newest.borrow_and_update().clone();
-            let new = now.0.iter().filter(|list| !sent_lists.0.contains(list));
-            for list in new.filter(|list| takes_long_numbers || !list.number.is_long()) {
+            for list in now.0.iter().filter(|list| !sent_lists.0.contains(list)) {
                 if send(connection, list).await.is_err() {
                     return ReadEnd::Lost;
                 }

@@ -23,7 +23,7 @@ impl ListNumber {
     }
 
     /// True if it exceeds 64 bits.
-    pub(super) fn is_long(self) -> bool {
+    fn is_long(self) -> bool {
         self.bytes().len() > size_of::<u64>()
     }
 

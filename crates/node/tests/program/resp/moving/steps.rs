@@ -13,7 +13,6 @@ use super::{
     health_text, succeed,
 };
 use crate::resp::support::{MODES, Node, cluster_commands, expect};
-use crate::support::Cluster;
 
 #[track_caller]
 fn assert_lives_an_hour(client: &mut RespClient, name: &str) {
@@ -143,19 +142,6 @@ fn a_move_in_stops_for_an_instance_that_begins_to_use_redis_meanwhile() {
     let mut instance = redis.client().unwrap();
     expect(&mut instance, &[("DEL replica-node:move", "1")]);
     mover.wait_for_error("other clients still use").unwrap();
-    assert_eq!(node.metric(FORWARDING), 1);
-}
-
-#[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
-fn keys_do_not_move_into_a_cluster_that_may_have_an_older_member() {
-    let redis = Redis::start(&[]).unwrap();
-    // n2 never tells its wire version.
-    let cluster = Cluster::fixed(2);
-    let mut command = cluster.node("n1");
-    command.env("REPLICA__RESP__LISTEN", "127.0.0.1:0").env(MOVE_FROM, redis.url());
-    let node = Node::start(&mut command);
-    assert_has(&fail(&node, "move-in --ignore-node n2"), &["replica-node upgrade"]);
     assert_eq!(node.metric(FORWARDING), 1);
 }
 
