@@ -76,7 +76,13 @@ impl App {
 
     /// What the library must know about this program.
     pub(super) fn program(&self, config: &Config) -> Program {
-        if self.is_open(config) && !self.contract { Program::PlainNode } else { Program::OtherNode }
+        if !self.is_open(config) {
+            Program::NodeWithoutVisitors
+        } else if self.contract {
+            Program::OtherNode
+        } else {
+            Program::PlainNode
+        }
     }
 
     /// True if the node serves the example, not only probes and metrics.

@@ -228,3 +228,31 @@ fn a_redis_port_shares_nothing_with_a_plain_node_or_an_application() {
     assert_eq!(redis.run("FLUSHDB").unwrap(), Reply::ok());
     assert_eq!(application.describe(&mut ada), "user=ada role=");
 }
+
+#[test]
+fn cookies_and_timeouts_are_compared_only_among_nodes_that_serve_visitors() {
+    let (secret, quic) = (new_secret(), free_udp_ports(4).unwrap());
+    let application = Application::start(&secret, &[], quic[0]);
+    let settings = [
+        ("REPLICA__SESSION__COOKIE__NAME", "other"),
+        ("REPLICA__SESSION__IDLE_TIMEOUT", "7m"),
+        ("REPLICA__SESSION__MAX_PER_USER", "9"),
+    ];
+    let differing_keys = |members: usize| {
+        let status = application.replica.status();
+        let has_all_profiles =
+            status.members.iter().filter(|member| member.release.is_some()).count() == members;
+        let keys = status.differing_settings.iter().filter_map(|line| line.split(' ').next());
+        if has_all_profiles { keys.collect::<Vec<_>>().join(" ") } else { String::new() }
+    };
+
+    let mut sidecar = plain_node(&secret, &quic[..1], quic[1]);
+    let _sidecar = start(sidecar.envs(settings).env("REPLICA__RESP__LISTEN", "127.0.0.1:0"));
+    let _plain = start(plain_node(&secret, &quic[..1], quic[2]).envs(settings));
+    wait_until("only the limit differs", || differing_keys(3) == "session.max_per_user").unwrap();
+
+    let _open = start(node_with_contract(&secret, &quic[..1], quic[3]).envs(settings));
+    let all = "session.cookie.name session.cookie.token_name session.idle_timeout \
+               session.max_per_user";
+    wait_until("all settings differ", || differing_keys(4) == all).unwrap();
+}

@@ -11,8 +11,10 @@ pub enum Program {
     /// `replica-node` with its example service, which has no password, and without `app.contract`.
     /// It marks the sessions that it writes, and stops serving once it hears of an `Application`.
     PlainNode,
-    /// Any other `replica-node`.
+    /// `replica-node` with its example service and `app.contract`.
     OtherNode,
+    /// `replica-node` without its example service, such as a sidecar with only the Redis port.
+    NodeWithoutVisitors,
 }
 
 impl Config {

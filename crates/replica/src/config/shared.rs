@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use humantime_serde::re::humantime::format_duration;
-use protocol::Copies;
+use protocol::{Copies, NodeProfile};
 use sha2::{Digest as _, Sha256};
 
-use super::{AtMax, Config, WithoutAllLogs, WithoutMajority};
+use super::{AtMax, Config, Program, WithoutAllLogs, WithoutMajority};
 
 /// The leader applies these two for all members.
 pub(crate) const VOTERS: &str = "cluster.voters";
@@ -15,6 +15,14 @@ pub(crate) const RETURN_WITHIN: &str = "cluster.return_within";
 
 /// A longer value is replaced by its hash, so that all values fit into a profile.
 const VALUE_BYTES_MAX: usize = 128;
+
+/// A node applies these settings only to its own visitors. A key may stand for its whole section.
+const VISITOR_KEYS: [&str; 4] = [
+    "session.cookie.",
+    "session.idle_timeout",
+    "session.anonymous_idle_timeout",
+    "session.absolute_timeout",
+];
 
 const UNSET: &str = "unset";
 
@@ -73,8 +81,26 @@ impl Config {
             settings.push(("resp.key_bytes_max", resp.key_bytes_max.to_string()));
             settings.push(("resp.maxmemory_policy", resp.maxmemory_policy.to_string()));
         }
-        settings.into_iter().map(|(key, value)| (key.to_owned(), printable(value))).collect()
+        let mut settings: BTreeMap<String, String> =
+            settings.into_iter().map(|(key, value)| (key.to_owned(), printable(value))).collect();
+        if self.program() == Program::NodeWithoutVisitors {
+            remove_visitor_settings(&mut settings);
+        }
+        settings
     }
+}
+
+/// For a node that serves no visitors. Nodes compare only the keys that both have.
+pub(crate) fn remove_visitor_settings(settings: &mut BTreeMap<String, String>) {
+    settings.retain(|key, _| !VISITOR_KEYS.iter().any(|prefix| key.starts_with(prefix)));
+}
+
+/// True for a node of release 0.3.0 with a Redis port. That release reports the settings for
+/// visitors although such a node has none.
+pub(crate) fn is_released_sidecar(profile: &NodeProfile) -> bool {
+    // A build may append `+metadata` to its version.
+    profile.release.split('+').next() == Some("0.3.0")
+        && profile.settings.contains_key("resp.final")
 }
 
 fn duration(duration: Duration) -> String {
@@ -98,8 +124,6 @@ fn printable(value: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use protocol::NodeProfile;
-
     use super::*;
 
     #[test]
@@ -117,5 +141,18 @@ mod tests {
             assert!(Config::keys().contains(key) && value.len() <= VALUE_BYTES_MAX, "{key}");
         }
         assert!(settings.len() * 2 * VALUE_BYTES_MAX < NodeProfile::BYTES_MAX);
+    }
+
+    #[test]
+    fn a_sidecar_of_release_0_3_0_is_known_by_its_profile() {
+        let profile = |release: &str, more: &str| {
+            let text = format!("cluster = {{ name = 'shop', seeds = [] }}\n{more}");
+            let settings = Config::from_toml(&text, "").unwrap().shared_settings();
+            NodeProfile { release: release.to_owned(), settings, ..NodeProfile::default() }
+        };
+        let port = "resp.listen = '127.0.0.1:6379'";
+        assert!(is_released_sidecar(&profile("0.3.0", port)));
+        assert!(!is_released_sidecar(&profile("0.3.0", "")));
+        assert!(!is_released_sidecar(&profile("0.3.1", port)));
     }
 }

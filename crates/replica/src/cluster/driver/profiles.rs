@@ -11,6 +11,7 @@ use transport::NodeName;
 
 use super::Driver;
 use crate::cluster::peers::{ClusterState, member_name};
+use crate::config::shared::{is_released_sidecar, remove_visitor_settings};
 use crate::config::{Config, Program};
 use crate::limits::ROLLOUT_GRACE;
 
@@ -80,6 +81,7 @@ impl Profiles {
         self.informed.clear();
         if let Some(is_closed) = &self.is_example_closed {
             is_closed.send_replace(true);
+            remove_visitor_settings(&mut self.own.settings);
             tracing::info!(
                 "{peer} reports an application in this cluster, so the pages and endpoints without \
                  a password now answer 403; app.contract = true would keep them open"
@@ -127,7 +129,10 @@ impl Driver {
         let _ = sender.subscribe().wait_for(|is_closed| *is_closed).await;
     }
 
-    pub(super) fn handle_profile(&self, peer: &NodeName, profile: NodeProfile) {
+    pub(super) fn handle_profile(&self, peer: &NodeName, mut profile: NodeProfile) {
+        if is_released_sidecar(&profile) {
+            remove_visitor_settings(&mut profile.settings);
+        }
         if profile.knows_application {
             self.profiles.lock().note_application(peer);
         }
