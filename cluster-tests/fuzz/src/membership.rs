@@ -2,8 +2,8 @@
 
 mod receiver;
 
-use membership::MembershipMessage;
 use membership::hostile::{RequestPayload, decode_request, decode_response};
+use membership::{decode_message, encode_message};
 use protocol::{MembershipCommand, MembershipState};
 
 use receiver::{Receiver, snapshot_of, state};
@@ -13,11 +13,11 @@ use receiver::{Receiver, snapshot_of, state};
 /// # Panics
 /// If the message changes when it is encoded and decoded again, or if handling it panics.
 pub fn message(bytes: &[u8]) {
-    let Some(message) = MembershipMessage::from_bytes(bytes) else {
+    let Some(message) = decode_message(bytes) else {
         return;
     };
-    let encoded = message.to_bytes();
-    assert_eq!(MembershipMessage::from_bytes(&encoded).as_ref(), Some(&message));
+    let encoded = encode_message(&message);
+    assert_eq!(decode_message(&encoded).as_ref(), Some(&message));
     for mut receiver in [Receiver::not_joined(), Receiver::member()] {
         // Messages may be duplicated.
         receiver.handle(&message);

@@ -99,10 +99,6 @@ pub(crate) const FLUSH_RECONNECT_WAIT: Duration = Duration::from_secs(1);
 /// That command asks five times a second.
 pub(crate) const STOP_FAILURE_SHOWN: Duration = Duration::from_secs(2);
 
-/// A state that a healthy rollout passes through is a risk only after this time. The restart of a
-/// node, or a DNS name that lags behind, takes less.
-pub(crate) const ROLLOUT_GRACE: Duration = Duration::from_secs(45);
-
 /// How long a clean close of the connections may take.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 

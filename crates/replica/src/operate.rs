@@ -14,7 +14,7 @@ mod sessions;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use membership::ProposeError;
+use membership_machine::ProposeError;
 use protocol::{CommandError, Copies, EndOrigin, Member, MembershipCommand};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -182,7 +182,7 @@ impl Replica {
                 waiting
             }
         };
-        Ok(waiting.status(driver.clock.cluster_time()))
+        Ok(RestoreStatus::of(&waiting, driver.clock.cluster_time()))
     }
 
     /// Fails if a member would run short of memory with this number of copies.

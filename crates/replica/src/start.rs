@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use membership_machine::LocalNode;
 use parking_lot::Mutex;
 use protocol::{Node, Options, Rules};
 use session::{Incarnation, TokenKeys};
@@ -12,7 +13,7 @@ use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, Revoc
 
 use crate::cluster::clock::{Clock, ClockRecord};
 use crate::cluster::driver::{Driver, millis};
-use crate::cluster::membership_task::{EVENTS_MAX, LocalNode, MembershipHandle};
+use crate::cluster::membership_task::{EVENTS_MAX, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name};
 use crate::cluster::tasks;
 use crate::config::{Config, ReplicationSection, WithoutAllLogs};
@@ -126,9 +127,7 @@ impl Replica {
         }
         let membership = received.map(|received| {
             let local = local_node(&config, host, &name, &driver, has_foreign_log);
-            let data_dir = config.node().data_dir.as_deref();
-            let (membership, task) =
-                MembershipHandle::new(&driver, local, config.cluster(), data_dir, received);
+            let (membership, task) = MembershipHandle::new(&driver, local, &config, received);
             tasks.spawn(fatal.on_panic(task));
             membership
         });
@@ -218,7 +217,6 @@ fn local_node(
         address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start: driver.peers.hello().incarnation.0,
-        replication: config.replication().clone(),
         has_foreign_log,
     }
 }

@@ -7,9 +7,10 @@ use toml::Table;
 use super::Finding;
 use super::tree::Tree;
 
-const PURE: [&str; 4] = [
+const PURE: [&str; 5] = [
     "crates/internal/session",
     "crates/internal/protocol",
+    "crates/internal/membership-machine",
     "crates/internal/resp",
     "cluster-tests/protocol-sim",
 ];
@@ -22,13 +23,6 @@ const OUTSIDE: [&str; 2] =
 /// The `clippy.toml` of a crate replaces this one, so it must repeat its content.
 const ROOT: &str = "clippy.toml";
 
-/// A pure module in a crate that is not pure. Clippy has no rules for a module.
-const PURE_MODULE: &str = "crates/replica/src/cluster/membership_machine/";
-
-/// What gives a module a clock, randomness, a task, a lock, a socket or a file.
-const IMPURE_WORDS: &str = "Arc Clock Driver Instant SystemTime Voter async fastrand fs getrandom \
-                            parking_lot thread tokio transport";
-
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for name in PURE {
@@ -38,7 +32,6 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
         }
     }
     findings.extend(waived_lints(tree));
-    findings.extend(impure_words(tree));
     findings
 }
 
@@ -88,19 +81,6 @@ fn waived_lints(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
-fn impure_words(tree: &Tree) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (file, rust) in tree.rust().filter(|(file, _)| file.path.starts_with(PURE_MODULE)) {
-        for word in rust.words() {
-            if IMPURE_WORDS.split(' ').any(|impure| impure == word.text) {
-                let message = format!("`{}` belongs in membership_task", word.text);
-                findings.push(Finding::new(&file.path, word.line, message));
-            }
-        }
-    }
-    findings
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::tree::planted;
@@ -132,16 +112,6 @@ mod tests {
             ("cluster-tests/protocol-sim/clippy.toml", &differing),
         ]);
         assert_eq!(found, ["clippy.toml must be identical in all pure crates"]);
-    }
-
-    #[test]
-    fn the_membership_machine_has_no_clock_and_no_task() {
-        let path = format!("{PURE_MODULE}leader.rs");
-        let code = "async fn f(now: Duration) { Instant::now(); } // tokio";
-        assert_eq!(
-            messages(&[("crates/internal/session/clippy.toml", FENCE), (&path, code)]).len(),
-            2
-        );
     }
 
     #[test]

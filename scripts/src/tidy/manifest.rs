@@ -8,14 +8,26 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 23] = [
+const EDGES: [(&str, &[&str]); 24] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
-    ("membership", &["session", "protocol"]),
+    ("membership-machine", &["session", "protocol"]),
+    ("membership", &["session", "protocol", "membership-machine"]),
     ("protocol-sim", &["session", "protocol"]),
     ("keyspace", &["session", "protocol"]),
-    ("replica", &["session", "protocol", "membership", "transport", "keyspace", "support"]),
+    (
+        "replica",
+        &[
+            "session",
+            "protocol",
+            "membership",
+            "membership-machine",
+            "transport",
+            "keyspace",
+            "support",
+        ],
+    ),
     ("replica-stores", &["replica", "session-conformance"]),
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
@@ -25,7 +37,16 @@ const EDGES: [(&str, &[&str]); 23] = [
     ("node", &["replica", "resp-server", "service", "transport", "support"]),
     (
         "processes",
-        &["session", "protocol", "membership", "replica", "node", "transport", "support"],
+        &[
+            "session",
+            "protocol",
+            "membership",
+            "membership-machine",
+            "replica",
+            "node",
+            "transport",
+            "support",
+        ],
     ),
     ("virtual-os", &[]),
     ("cluster-sim", &["protocol", "replica", "service", "transport", "support", "virtual-os"]),
@@ -33,16 +54,17 @@ const EDGES: [(&str, &[&str]); 23] = [
     ("support", &[]),
     ("bench", &["session", "protocol", "protocol-sim", "replica", "virtual-os"]),
     ("benchmarks", &["bench", "processes", "replica", "service"]),
-    ("fuzz", &["session", "protocol", "membership", "replica", "resp"]),
+    ("fuzz", &["session", "protocol", "membership", "membership-machine", "replica", "resp"]),
     ("scripts", &[]),
 ];
 
 /// Folders whose packages have other names, mostly because a name was taken on crates.io.
-const PACKAGES: [(&str, &str); 14] = [
+const PACKAGES: [(&str, &str); 15] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
+    ("membership-machine", "replica-membership-machine"),
     ("replica", "replica-sessions"),
     ("protocol-sim", "replica-sim"),
     ("keyspace", "replica-keyspace"),

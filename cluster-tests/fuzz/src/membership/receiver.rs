@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use membership::suspects::{RemovalPolicy, SuspectTracker};
-use membership::{ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode};
+use membership_machine::suspects::{RemovalPolicy, SuspectTracker};
+use membership_machine::{
+    ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode,
+};
 use protocol::limits::RETURN_WITHIN_MS;
 use protocol::wire::WIRE_VERSION;
 use protocol::{Copies, MemberName, MembershipCommand, MembershipState, Node, Options, Rules};
@@ -82,10 +84,10 @@ impl Receiver {
     /// Handles a message from the node "b".
     pub(super) fn handle(&mut self, message: &MembershipMessage) {
         match message {
-            MembershipMessage::NodeStatus(status)
-            | MembershipMessage::DetailedStatus(status, _)
-            | MembershipMessage::StatusWithLog(status, ..)
-            | MembershipMessage::StatusWithReport(status, ..) => self.handle_status(status),
+            MembershipMessage::Status(status) => self.handle_status(status),
+            MembershipMessage::Retired0(never)
+            | MembershipMessage::Retired5(never)
+            | MembershipMessage::Retired6(never) => match *never {},
             MembershipMessage::ClusterSnapshot(snapshot) => {
                 let is_later = self.known.as_ref().is_none_or(|k| k.version() < snapshot.version());
                 if is_later && snapshot.is_well_formed() {

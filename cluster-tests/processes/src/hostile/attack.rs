@@ -2,7 +2,7 @@
 //! the memory and the latency of a real process show whether it copes.
 
 use clap::ValueEnum;
-use membership::ClusterSnapshot;
+use membership_machine::ClusterSnapshot;
 use protocol::limits::NEED_KEYS_MAX;
 use protocol::wire::Frame;
 use protocol::{

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use membership::{ClusterSnapshot, MembershipMessage, RaftGroup, RaftNode};
-use protocol::clusters::index_max;
+use membership_machine::{ClusterSnapshot, MembershipMessage, RaftGroup, RaftNode, index_max};
 use protocol::{Member, MemberName, View};
 use serde_json::Value;
 use session::Incarnation;

@@ -8,9 +8,9 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use membership::hostile::ForgedRequest;
-use membership::{
-    BootstrapState, ClusterSnapshot, MembershipMessage, NodeStatus, ProposalClient, RaftGroup,
-    RaftId, RaftNode, RaftTransport, ResponseFuture,
+use membership::{ProposalClient, RaftTransport, ResponseFuture};
+use membership_machine::{
+    ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode, VoterGroup,
 };
 use protocol::wire::{Frame, WIRE_VERSION};
 use protocol::{Copies, MemberName, MembershipCommand};
@@ -26,7 +26,7 @@ const EPOCHS_AHEAD: u64 = 1_000;
 const GENERATION_ABOVE_LIMIT: u64 = u64::MAX - 1;
 
 pub(super) fn frame(message: &MembershipMessage) -> Vec<u8> {
-    Frame::MembershipMessage(message.to_bytes()).encode()
+    Frame::MembershipMessage(membership::encode_message(message)).encode()
 }
 
 /// Requests the snapshot of the cluster, or sends a Raft request that cannot be decoded.
@@ -54,12 +54,14 @@ pub(super) fn announce(snapshot: ClusterSnapshot, number: u64) -> Vec<u8> {
     if number.is_multiple_of(2) {
         return frame(&MembershipMessage::ClusterSnapshot(Box::new(snapshot)));
     }
-    frame(&MembershipMessage::NodeStatus(NodeStatus {
-        directory: Some((FORGED_VOTER, BootstrapState::Joined(snapshot.group))),
+    frame(&MembershipMessage::Status(Box::new(NodeStatus {
+        voter: Some((FORGED_VOTER, VoterGroup::Joined(snapshot.group))),
         seen: Some(snapshot.version()),
         leads: true,
+        is_member: true,
+        has_leader: true,
         ..NodeStatus::default()
-    }))
+    })))
 }
 
 /// Requests a command that only voters may request: to remove the victim, to let another process
@@ -217,7 +219,7 @@ mod tests {
                     panic!("no membership message")
                 };
                 let Some(MembershipMessage::Request { request, .. }) =
-                    MembershipMessage::from_bytes(&message)
+                    membership::decode_message(&message)
                 else {
                     panic!("no request")
                 };

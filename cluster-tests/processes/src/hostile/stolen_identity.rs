@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use membership::MembershipMessage;
+use membership_machine::MembershipMessage;
 use protocol::wire::{Frame, Hello};
 use protocol::{MemberName, Message};
 use session::Incarnation;
@@ -301,7 +301,7 @@ fn respond(context: &mut AttackContext, lane: &LaneWriter, frame: &[u8]) {
         Ok(Frame::Envelope(envelope)) => envelope,
         Ok(Frame::MembershipMessage(message)) => {
             if let Some(MembershipMessage::ClusterSnapshot(snapshot)) =
-                MembershipMessage::from_bytes(&message)
+                membership::decode_message(&message)
             {
                 context.snapshot = Some(*snapshot);
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_tests::client::Client;
 use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
 use cluster_tests::wait::{IsOver, in_background, run_for, wait_until};
-use protocol::clusters::RECOVER_AFTER_MS;
+use membership_machine::RECOVER_AFTER_MS;
 
 use super::program;
 

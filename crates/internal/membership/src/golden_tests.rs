@@ -11,6 +11,10 @@ mod golden;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
+use membership_machine::{
+    AccessDenied, ClusterSnapshot, MembershipMessage, NodeStatus, RaftGroup, RaftId, RaftNode,
+    VoterGroup,
+};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
 use protocol::persistence::{KnownProcesses, LogReport, ProcessList, Unrestored};
@@ -20,13 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use session::{Incarnation, Slot};
 
-use crate::message::{
-    BootstrapState, ClusterSnapshot, FoundingCandidate, MembershipMessage, NodeDetails, NodeStatus,
-};
-use crate::raft_types::{
-    CommandResult, Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta, Vote,
-};
-use crate::voter::access::AccessDenied;
+use crate::raft_types::{CommandResult, Entry, LogId, SnapshotMeta, Vote};
 use crate::wire::{
     self, ProposalResult, RaftRequest, RaftResponse, RequestHeader, RequestRejection,
 };
@@ -136,15 +134,19 @@ fn vote() -> Vote {
     Vote::new_committed(3, RaftId(1))
 }
 
-fn bootstrap_states() -> Vec<(&'static str, BootstrapState)> {
-    let voters = BTreeMap::from([(RaftId(1), "n1".into()), (RaftId(2), "n2".into())]);
-    let candidate = FoundingCandidate { name: "n1".into(), raft_id: RaftId(1) };
-    vec![
-        ("outside", BootstrapState::NotJoined { supports: None }),
-        ("outside, backing", BootstrapState::NotJoined { supports: Some(candidate) }),
-        ("inside", BootstrapState::Joined(GROUP)),
-        ("founded", BootstrapState::Founded { group: GROUP, voters }),
-    ]
+fn status() -> NodeStatus {
+    NodeStatus {
+        configured: Copies::Count(NonZeroU16::MIN),
+        last_unanimous: Some(Copies::All),
+        founding_version: 5,
+        has_founding_majority: true,
+        is_member: true,
+        former_members: 3,
+        is_stopping: true,
+        has_leader: true,
+        needed: [Incarnation(3)].into(),
+        ..NodeStatus::default()
+    }
 }
 
 /// Messages of every kind, with their labels.
@@ -155,25 +157,20 @@ pub(crate) fn messages() -> Vec<(String, MembershipMessage)> {
         voters: BTreeMap::from([(RaftId(1), raft_node())]),
         voters_index: 7,
     };
-    let mut messages = vec![
-        ("no status".into(), MembershipMessage::NodeStatus(NodeStatus::default())),
+    let of_voter = NodeStatus {
+        voter: Some((RaftId(1), VoterGroup::Joined(GROUP))),
+        seen: Some(cluster_snapshot.version()),
+        suspects: [Incarnation(2), Incarnation(9)].into(),
+        leads: true,
+        ..status()
+    };
+    vec![
         ("a snapshot, please".into(), MembershipMessage::SnapshotRequest),
-    ];
-    for (label, bootstrap_state) in bootstrap_states() {
-        let node_status = NodeStatus {
-            directory: Some((RaftId(1), bootstrap_state)),
-            seen: Some(cluster_snapshot.version()),
-            suspects: [Incarnation(2), Incarnation(9)].into(),
-            leads: true,
-        };
-        messages.push((format!("status, {label}"), MembershipMessage::NodeStatus(node_status)));
-    }
-    messages.extend([
+        ("status of a voter".into(), MembershipMessage::Status(Box::new(of_voter))),
         ("a snapshot".into(), MembershipMessage::ClusterSnapshot(Box::new(cluster_snapshot))),
         ("a question".into(), MembershipMessage::Request { number: 300, request: vec![1, 2] }),
         ("an answer".into(), MembershipMessage::Response { number: 300, answer: vec![3] }),
-    ]);
-    messages
+    ]
 }
 
 /// Requests of every kind, with their labels.
@@ -241,18 +238,6 @@ fn responses() -> Vec<GoldenSample> {
 
 /// Statuses with a report, and a list of processes.
 fn reports() -> Vec<GoldenSample> {
-    let details = NodeDetails {
-        configured: Copies::Count(NonZeroU16::MIN),
-        last_unanimous: Some(Copies::All),
-        founding_version: 5,
-        has_founding_majority: true,
-        is_member: true,
-        may_hold_sessions: false,
-        former_members: 3,
-        is_stopping: true,
-        has_founded_blindly: false,
-        has_leader: true,
-    };
     let with_report = |unrestored| {
         let log = Some(LogReport {
             unrestored,
@@ -265,8 +250,7 @@ fn reports() -> Vec<GoldenSample> {
             has_copies: true,
             is_written: true,
         });
-        let report = Box::new(crate::NodeReport { needed: [session::Incarnation(3)].into(), log });
-        let message = MembershipMessage::StatusWithReport(NodeStatus::default(), details, report);
+        let message = MembershipMessage::Status(Box::new(NodeStatus { log, ..status() }));
         message_sample("message: status with report", &message)
     };
     let mut processes = KnownProcesses::default();

@@ -1,11 +1,12 @@
 //! Forged requests of a malicious node, and the decoding of arbitrary bytes by a voter. For tests
 //! only (feature `hostile-testing`).
 
+use membership_machine::{RaftGroup, RaftId};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use protocol::{MembershipCommand, MembershipState, Rules};
 
-use crate::raft_types::{RaftGroup, RaftId, SnapshotMeta, Vote};
+use crate::raft_types::{SnapshotMeta, Vote};
 use crate::voter::requests;
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader};
 

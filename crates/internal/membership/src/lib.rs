@@ -2,12 +2,10 @@
 //!
 //! Raft decides only who is a member; no request for a session waits for it. One, three or five
 //! nodes are voters, the others follow the view without Raft. Only this crate uses openraft. It
-//! does not know sessions; `replica` implements [`RaftTransport`] for it.
+//! does not know sessions; `replica` implements [`RaftTransport`] for it. What to propose, and who
+//! votes, is decided in the crate `membership-machine`.
 //!
 //! ```text
-//! voters           chooses the voters (pure)
-//! suspects         decides which failed members to remove (pure)
-//! message          membership messages between nodes
 //! proposal_client  proposals from nodes that do not vote
 //! voter            proposals, views and status of a voter
 //!   supervisor     starts, watches and stops Raft
@@ -30,31 +28,24 @@ mod golden_tests;
 #[cfg(feature = "hostile-testing")]
 pub mod hostile;
 mod link;
-mod message;
 mod proposal_client;
 mod raft_types;
 mod released_log;
 mod settings;
 mod store;
-pub mod suspects;
 mod voter;
-pub mod voters;
 mod wire;
 
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
-pub use message::{
-    BootstrapState, ClusterSnapshot, FoundingCandidate, LogOffer, MembershipMessage, NodeDetails,
-    NodeReport, NodeStatus, SnapshotVersion,
-};
 pub use proposal_client::ProposalClient;
-pub use raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
+pub use raft_types::CommandResult;
 pub use released_log::{ReadLogError, last_released_view};
 pub use settings::RaftSettings;
 pub use store::RaftStore;
-pub use voter::access::{AccessDenied, RequestSender};
 pub use voter::requests::VoterResponse;
 pub use voter::supervisor::VoterStartError;
-pub use voter::{ChangeVotersError, ProposeError, RaftStatus, Voter, VoterStatus};
+pub use voter::{ChangeVotersError, Voter};
+pub use wire::{decode_message, encode_message};
 
 /// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate
 /// that awaits it, with all the generic code of openraft that it reaches. A boxed future is

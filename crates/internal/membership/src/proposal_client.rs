@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership_machine::{ProposeError, RaftGroup, RaftId, RaftNode};
 use protocol::MembershipCommand;
 use tokio::time::Instant;
 
 use crate::BoxFuture;
 use crate::link::RaftTransport;
-use crate::raft_types::{RaftGroup, RaftId, RaftNode};
 use crate::voter::network::VoterClients;
-use crate::voter::{ProposeError, forward_proposal, result_of};
+use crate::voter::{forward_proposal, result_of};
 use crate::wire::ProposalResult;
 
 /// Sender id of a node that does not vote. Raft ids are random, so none is 0.

@@ -1,7 +1,6 @@
 //! Reads the members from `raft.redb`, the Raft log that release 0.1.0 kept on disk.
 //!
-//! Nodes of that release do not look for a member that has left. So an upgraded node without seeds
-//! finds them only by the addresses in this file.
+//! With `without_majority = "refuse"`, only a majority of these members founds a cluster.
 
 use std::path::Path;
 
@@ -78,6 +77,7 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, ReadLogError> {
 
 #[cfg(test)]
 mod tests {
+    use membership_machine::RaftId;
     use openraft::CommittedLeaderId;
     use protocol::{Copies, MembershipCommand};
     use serde::Serialize;
@@ -85,7 +85,6 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{begin_command, join_command, state_after};
-    use crate::raft_types::RaftId;
 
     fn value(value: &impl Serialize) -> Vec<u8> {
         let mut bytes = vec![0; CHECKSUM_BYTES];

@@ -8,14 +8,14 @@ use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
+use membership_machine::{RaftGroup, RaftId, RaftNode};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{CommittedLeaderId, LogState, OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use protocol::MembershipState;
 
 use crate::raft_types::{
-    Entry, LogId, Membership, RaftGroup, RaftId, RaftNode, RaftStorageError, SnapshotMeta,
-    TypeConfig, Vote,
+    Entry, LogId, Membership, RaftStorageError, SnapshotMeta, TypeConfig, Vote,
 };
 
 /// First term of a new group.

@@ -2,6 +2,7 @@
 //! Raft group and both voters. Invalid messages are rejected here, before openraft sees them.
 //! `golden.txt` records the bytes.
 
+use membership_machine::{AccessDenied, MembershipMessage, RaftGroup, RaftId};
 use miniz_oxide::deflate::{CompressionLevel, compress_to_vec};
 use miniz_oxide::inflate::stream::{InflateState, inflate};
 use miniz_oxide::{DataFormat, MZFlush, MZStatus};
@@ -11,8 +12,7 @@ use protocol::{MembershipCommand, MembershipState, codec, limits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::raft_types::{CommandResult, RaftGroup, RaftId, SnapshotMeta, TypeConfig, Vote};
-use crate::voter::access::AccessDenied;
+use crate::raft_types::{CommandResult, SnapshotMeta, TypeConfig, Vote};
 
 /// Maximum size of a request or response, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = limits::FRAME_BYTES_MAX;
@@ -95,6 +95,18 @@ pub(crate) enum RequestRejection {
     UnknownVoter,
 }
 
+/// Encodes a message to another node.
+#[must_use]
+pub fn encode_message(message: &MembershipMessage) -> Vec<u8> {
+    encode(message)
+}
+
+/// Decodes a message of another node; `None` if the bytes are invalid.
+#[must_use]
+pub fn decode_message(bytes: &[u8]) -> Option<MembershipMessage> {
+    decode(bytes).ok()
+}
+
 /// Encodes a message, and compresses a long one.
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
     let mut bytes = vec![WIRE_VERSION];
@@ -140,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{begin_command, state_after};
-    use crate::golden_tests::{HEADER, requests};
+    use crate::golden_tests::{HEADER, messages, requests};
 
     /// Decodes a request and encodes it again.
     fn round_trip(bytes: &[u8]) -> Result<Vec<u8>, RequestRejection> {
@@ -150,6 +162,18 @@ mod tests {
 
     #[test]
     fn messages_decode_unless_truncated_or_extended() {
+        for (_, message) in messages() {
+            let bytes = encode_message(&message);
+            assert_eq!(decode_message(&bytes), Some(message));
+            for length in 0..bytes.len() {
+                assert_eq!(decode_message(&bytes[..length]), None);
+            }
+            assert_eq!(decode_message(&[&bytes[..], &[0]].concat()), None);
+        }
+    }
+
+    #[test]
+    fn requests_decode_unless_truncated_or_extended() {
         for (label, request) in requests() {
             let bytes = encode(&(HEADER, request));
             assert_eq!(round_trip(&bytes).as_ref(), Ok(&bytes), "{label}");

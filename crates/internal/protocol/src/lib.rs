@@ -82,7 +82,7 @@ pub use liveness::{
 };
 pub use membership::{
     AbsentMember, CommandError, Copies, Layout, Member, MemberName, MembershipCommand,
-    MembershipState, Placement, View, Zone, clusters,
+    MembershipState, Placement, View, Zone,
 };
 pub use message::{
     Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,

@@ -6,7 +6,6 @@ pub(crate) mod driver;
 pub(crate) mod ends;
 pub(crate) mod histogram;
 pub(crate) mod majority;
-pub(crate) mod membership_machine;
 pub(crate) mod membership_task;
 pub(crate) mod meters;
 mod peer_quota;

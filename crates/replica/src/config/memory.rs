@@ -4,7 +4,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use protocol::MemoryUse;
 use serde::{Deserialize, Deserializer};
 
 use super::units::{ByteSize, SizeVisitor};
@@ -47,20 +46,6 @@ impl<'de> Deserialize<'de> for Memory {
             },
         })
     }
-}
-
-/// The cause and the remedy, if this node is too small beside one of these members.
-pub(crate) fn too_little_memory(
-    own: MemoryUse,
-    mut members: impl Iterator<Item = MemoryUse>,
-) -> Option<String> {
-    let larger = members.find(|member| own.is_too_small_beside(*member))?;
-    Some(format!(
-        "the sessions of the cluster do not fit into the {} MiB of this node, and another member \
-         has {} MiB: raise limits.memory, or the memory of the container",
-        own.bytes_max >> 20,
-        larger.bytes_max >> 20
-    ))
 }
 
 pub(super) fn granted_here() -> Option<u64> {

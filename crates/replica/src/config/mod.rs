@@ -92,9 +92,7 @@ pub use units::{Address, AddressError};
 
 use check::Checker;
 pub(crate) use host::name as host_name;
-pub(crate) use memory::too_little_memory;
 pub(crate) use replication::{describe_cluster, describe_copies, pending_replication};
-pub(crate) use section::Backups;
 use source::{Layers, Text};
 pub(crate) use warnings::EMPTY_SEEDS;
 

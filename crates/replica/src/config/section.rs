@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use protocol::{Ack, Copies, MembershipCommand, UserLimit, View};
+use protocol::{Ack, Copies, UserLimit};
 use serde::Deserialize;
 use transport::{ClusterName, NodeName};
 
@@ -94,53 +94,6 @@ pub struct ReplicationSection {
     pub ack_timeout: Duration,
     /// True if a commit that misses the level `ack` fails instead.
     pub ack_required: bool,
-}
-
-impl ReplicationSection {
-    /// The command that founds a cluster with this configuration.
-    pub(crate) const fn begin(&self, generation: u64, protocol: u8) -> MembershipCommand {
-        MembershipCommand::Begin { generation, copies: self.copies, protocol }
-    }
-
-    /// The number of copies that this node announces to the leader.
-    pub(crate) const fn configured(&self) -> Copies {
-        self.copies
-    }
-
-    /// True if the cluster with that view has this number of copies, or is changing to it.
-    pub(crate) fn is_in_force(&self, view: &View) -> bool {
-        view.layouts.last().is_some_and(|layout| layout.copies == self.copies)
-    }
-}
-
-/// The backups of each session in a running cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Backups {
-    pub(crate) wanted: usize,
-    /// Less than `wanted` if there are too few members.
-    pub(crate) possible: usize,
-}
-
-impl Backups {
-    /// `None` if every member keeps every session.
-    pub(crate) fn of(view: &View) -> Option<Self> {
-        let layout = view.layouts.last()?;
-        let Copies::Count(copies) = layout.copies else { return None };
-        let backups = |copies: usize| copies.saturating_sub(1);
-        let possible = backups(layout.owners_per_slot());
-        Some(Self { wanted: backups(copies.get().into()), possible })
-    }
-
-    /// What to do if there are too few members.
-    pub(crate) fn shortage(self) -> Option<String> {
-        let Self { wanted, possible } = self;
-        (possible < wanted).then(|| {
-            format!(
-                "replication.backups = {wanted}, but there are only enough nodes for {possible}: \
-                 start more nodes, or lower it with `replica-node mode`"
-            )
-        })
-    }
 }
 
 /// `[session]`: lifetimes, sizes and cookies.
@@ -243,24 +196,4 @@ pub struct LimitsSection {
     pub repair_interval: Duration,
     /// Bytes per second for responses to repair requests.
     pub repair_bytes_per_second: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_lack_of_nodes_for_the_backups_is_explained() {
-        let backups = |members: usize, copies| {
-            let names = ["n1", "n2", "n3"][..members].iter().map(|name| (*name).into());
-            Backups::of(&View::fixed(names, copies))
-        };
-        assert_eq!(backups(2, Copies::All), None);
-        let three = Copies::Count(3.try_into().unwrap());
-        assert_eq!(backups(3, three).unwrap().shortage(), None);
-        let few = backups(2, three).unwrap();
-        assert_eq!((few.wanted, few.possible), (2, 1));
-        let expected = "replication.backups = 2, but there are only enough nodes for 1: ";
-        assert!(few.shortage().unwrap().starts_with(expected), "{few:?}");
-    }
 }

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use membership_machine::LISTEN_MS;
 use parking_lot::Mutex;
-use protocol::clusters::LISTEN_MS;
 use protocol::persistence::{FoundLog, OwnLog, RestorePolicy, Verdict};
 use protocol::{Copies, Node, Options, Store, View};
 use serde::Serialize;
@@ -42,7 +42,6 @@ use content::Content;
 pub(crate) use control::LogControl;
 use file::{Reader, Unreadable};
 pub(crate) use folder::{Folder, InUse};
-pub(crate) use progress::RestoreProgress;
 pub use progress::RestoreStatus;
 use writer::{Disk, Scope, Writer};
 

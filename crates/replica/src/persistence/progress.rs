@@ -1,13 +1,8 @@
 //! How far the sessions are back after a stop of all nodes, for operators.
 
-use std::collections::BTreeSet;
-
-use protocol::persistence::{LogReport, Processes};
+use membership_machine::RestoreProgress;
 use serde::Serialize;
 use session::Time;
-
-/// What an operator accepts by restoring without a log.
-const RISK: &str = "which undoes logouts that only the missing logs have";
 
 /// Sessions that are not back from the logs yet, on all nodes in reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -24,76 +19,17 @@ pub struct RestoreStatus {
     pub wait_s: u64,
 }
 
-/// The sum of the reports of the nodes in reach.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RestoreProgress {
-    pub(crate) is_running: bool,
-    sessions: u64,
-    pub(crate) missing: Processes,
-    pub(crate) waits_until: Option<Time>,
-}
-
-impl RestoreProgress {
-    pub(crate) fn of<'a>(reports: impl IntoIterator<Item = &'a LogReport>) -> Self {
-        let mut sum = Self::default();
-        for report in reports {
-            sum.is_running |= report.restoring.is_some();
-            sum.sessions = sum.sessions.saturating_add(report.sessions);
-            sum.missing.extend(report.missing.clone());
-            sum.waits_until = sum.waits_until.max(report.waits_until);
-        }
-        sum
-    }
-
+impl RestoreStatus {
     /// `None` if there is nothing to restore.
-    pub(crate) fn status(&self, now: Time) -> Option<RestoreStatus> {
-        (*self != Self::default()).then(|| RestoreStatus {
-            is_running: self.is_running,
-            sessions: self.sessions,
-            missing_logs: self.missing_names(),
-            wait_s: self.waits_until.map_or(0, |until| until.since(now).div_ceil(1_000)),
-        })
-    }
-
-    /// What has happened and what to do, if sessions cannot be restored.
-    pub(crate) fn problem(&self) -> Option<String> {
-        let Self { sessions, .. } = self;
-        let names = self.missing_names().join(", ");
-        if self.is_running || *self == Self::default() {
-            None
-        } else if self.missing.is_empty() {
-            Some(format!(
-                "the sessions on disk ({sessions}) are not restored: a clock is behind its session \
-                 log, or a disk cannot be read; correct it"
-            ))
-        } else if self.waits_until.is_some() {
-            Some(format!(
-                "waiting for the session logs of {names} to restore the sessions: start these \
-                 nodes with their persistence.dir, or users sign in again after \
-                 cluster.return_within. If the folders are lost, see `replica-node restore`"
-            ))
-        } else {
-            Some(format!(
-                "the sessions on disk ({sessions}) are not restored: the session logs of {names} \
-                 are missing, and may hold logouts. Within persistence.max_age, start these nodes \
-                 with their persistence.dir, or see `replica-node restore`"
-            ))
+    pub(crate) fn of(progress: &RestoreProgress, now: Time) -> Option<Self> {
+        if *progress == RestoreProgress::default() {
+            return None;
         }
-    }
-
-    /// The answer to an operator who wants to recover the cluster meanwhile.
-    pub(crate) fn refusal(&self) -> String {
-        format!(
-            "the nodes wait for the session logs of {}. A recovery would not bring back the {} \
-             sessions that are set aside, so their users would be signed out. Start these nodes \
-             with their persistence.dir, or run `replica-node restore --yes`, {RISK}",
-            self.missing_names().join(", "),
-            self.sessions
-        )
-    }
-
-    fn missing_names(&self) -> Vec<String> {
-        let names: BTreeSet<String> = self.missing.values().map(ToString::to_string).collect();
-        names.into_iter().collect()
+        Some(Self {
+            is_running: progress.is_running,
+            sessions: progress.sessions,
+            missing_logs: progress.missing_names(),
+            wait_s: progress.waits_until.map_or(0, |until| until.since(now).div_ceil(1_000)),
+        })
     }
 }

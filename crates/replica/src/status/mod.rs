@@ -8,16 +8,16 @@ pub(crate) mod risks;
 
 use std::collections::BTreeMap;
 
+use membership_machine::{Backups, Progress, RestoreProgress};
 use protocol::{ClockState, Counters, Member, NodeProfile};
 use serde::Serialize;
 use session::SessionId;
 
 use crate::cluster::driver::Driver;
-use crate::cluster::membership_task::Progress;
 use crate::cluster::meters::MeterStatus;
 use crate::cluster::peers::{ClusterState, member_name};
-use crate::config::{Backups, pending_replication};
-use crate::persistence::{PersistenceStatus, RestoreProgress, RestoreStatus};
+use crate::config::pending_replication;
+use crate::persistence::{PersistenceStatus, RestoreStatus};
 use crate::refusals::RefusalStatus;
 use crate::replica::{Replica, Shared};
 use crate::status::network::NetworkStatus;
@@ -228,7 +228,7 @@ impl Replica {
             differing_settings,
             members: members.collect(),
             pending_replication: pending_replication(&view, configured),
-            restore: progress.restore.status(driver.clock.cluster_time()),
+            restore: RestoreStatus::of(&progress.restore, driver.clock.cluster_time()),
             epoch: view.epoch,
             generation: view.generation,
             layouts: view.layouts.iter().map(|layout| layout.epoch).collect(),

@@ -1,13 +1,13 @@
 //! Access control: a cluster certificate lets a node join and change its own membership only. A
 //! node of the cluster is never locked out, however outdated its view is.
 
+use membership_machine::{AccessDenied, ProposeError};
 use protocol::{CommandError, Copies, MembershipCommand};
 use session::Incarnation;
 
 use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
 use super::{incarnation, names};
 use crate::fixtures::join_command;
-use crate::{AccessDenied, ProposeError};
 
 const fn remove(incarnation: Incarnation) -> MembershipCommand {
     MembershipCommand::Remove { incarnation, accept_loss: true }

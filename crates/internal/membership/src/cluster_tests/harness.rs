@@ -4,6 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use membership_machine::voters::{
+    Liveness, VoterCandidate, VoterPolicy, VoterSelectionInput, next_change,
+};
+use membership_machine::{ClusterSnapshot, ProposeError, RaftGroup, RaftId, RaftNode, RaftStatus};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::{
     CommandError, Copies, Member, MemberName, MembershipCommand, MembershipState, Rules, View,
@@ -12,11 +16,7 @@ use tokio::task::AbortHandle;
 
 use super::network::{MemoryLink, Network};
 use crate::fixtures::{begin_command, join_command, state_after};
-use crate::voters::{Liveness, VoterCandidate, VoterPolicy, VoterSelectionInput, next_change};
-use crate::{
-    ClusterSnapshot, ProposalClient, ProposeError, RaftGroup, RaftId, RaftNode, RaftSettings,
-    RaftStatus, RaftStore, Voter,
-};
+use crate::{ProposalClient, RaftSettings, RaftStore, Voter};
 
 /// Time limit for all conditions; generous enough for a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(40);

@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use membership_machine::ProposeError;
 use protocol::{CommandError, View};
 use session::Incarnation;
 
+use crate::RaftSettings;
 use crate::fixtures::join_command;
-use crate::{ProposeError, RaftSettings};
 
 /// Short timeout for proposals that cannot succeed.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(1_500);

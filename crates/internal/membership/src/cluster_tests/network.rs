@@ -5,13 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership_machine::{ClusterSnapshot, RequestSender};
 use parking_lot::Mutex;
 use protocol::MemberName;
 
-use crate::{
-    ClusterSnapshot, RaftTransport, RaftTransportError, RequestSender, ResponseFuture, Voter,
-    VoterResponse,
-};
+use crate::{RaftTransport, RaftTransportError, ResponseFuture, Voter, VoterResponse};
 
 #[derive(Default)]
 pub(crate) struct Network {

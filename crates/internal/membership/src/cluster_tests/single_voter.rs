@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use membership_machine::{RaftGroup, RaftId, RaftNode, RequestSender};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{CommittedLeaderId, EntryPayload};
 use protocol::wire::WIRE_VERSION;
@@ -9,9 +10,9 @@ use protocol::{MembershipCommand, MembershipState, Rules};
 
 use super::harness::{SETTINGS, TIME_LIMIT, TestCluster};
 use crate::fixtures::join_command;
-use crate::raft_types::{Entry, LogId, RaftGroup, RaftId, RaftNode, SnapshotMeta, Vote};
+use crate::raft_types::{Entry, LogId, SnapshotMeta, Vote};
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
-use crate::{RaftSettings, RequestSender, Voter};
+use crate::{RaftSettings, Voter};
 
 async fn single_voter() -> Arc<Voter> {
     let settings =

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use membership_machine::{AccessDenied, RequestSender};
 use protocol::{MemberName, MembershipCommand, View};
-use serde::{Deserialize, Serialize};
 use session::Incarnation;
 use tokio::time::{Duration, Instant};
 
@@ -15,26 +15,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Log lines in that interval, all senders together.
 const LINES_MAX: usize = 16;
-
-/// The authenticated sender of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RequestSender {
-    /// Node name in its certificate.
-    pub name: MemberName,
-    /// Start number of its process, or why that process cannot join now.
-    pub process: Result<u64, AccessDenied>,
-}
-
-/// Why a voter denies a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum AccessDenied {
-    /// A node that does not vote asked for a change to another node. Ask a voter.
-    #[error("a node that does not vote can only change its own membership; ask a voter")]
-    NotAVoter,
-    /// The node was removed repeatedly and may join again later (rule D6).
-    #[error("this node was removed repeatedly; wait before it joins again")]
-    Quarantined,
-}
 
 /// Checks whether the sender may propose this command. `view` is the latest view; `is_voter` is
 /// true if the sender is a voter.

@@ -10,56 +10,34 @@ mod suite_tests;
 pub(crate) mod supervisor;
 mod watchdog;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership_machine::voters::VoterChange;
+use membership_machine::{
+    ClusterSnapshot, ProposeError, RaftGroup, RaftId, RaftStatus, SnapshotVersion, VoterStatus,
+};
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use parking_lot::Mutex;
-use protocol::{CommandError, MembershipCommand, View};
-use smol_str::{SmolStr, ToSmolStr};
+use protocol::{MembershipCommand, View};
+use smol_str::ToSmolStr;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::BoxFuture;
 use crate::link::RaftTransport;
-use crate::message::{ClusterSnapshot, SnapshotVersion};
-use crate::raft_types::{CommandResult, RaftGroup, RaftId, RaftNode};
+use crate::raft_types::CommandResult;
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
-use crate::voter::access::AccessDenied;
 use crate::voter::network::VoterClient;
 use crate::voter::supervisor::{Raft, VoterShared, VoterStartError};
-use crate::voters::VoterChange;
 use crate::wire::{ProposalResult, RaftRequest, RaftResponse};
 
 /// A learner counts as caught up if it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 16;
-
-/// Why a proposal failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// It changed nothing. `why` says what to do instead.
-    #[error("refused: {why}")]
-    Refused {
-        /// The log index at which that was decided.
-        index: u64,
-        /// The reason.
-        why: CommandError,
-    },
-    /// It was not proposed: there is no leader, or the leader cannot be reached. Try again.
-    #[error("there is no leader; nothing was changed. Try again")]
-    NoLeader,
-    /// It was proposed with unknown outcome and may still be committed. Check the view or propose
-    /// it again; repeated commands are recognised.
-    #[error("the leader did not answer in time; the change may still be made. Check the members")]
-    Unknown,
-    /// The leader denied it to this node. [`AccessDenied`] says what to do instead.
-    #[error("not allowed: {0}")]
-    Denied(AccessDenied),
-}
 
 /// Why a change of the voters failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -76,43 +54,6 @@ pub enum ChangeVotersError {
     /// The outcome is unknown. Check the voters later.
     #[error("the change was not committed in time; it may be committed later")]
     Unknown,
-}
-
-/// Status of a voter, for operators and for the choice of voters.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VoterStatus {
-    /// Raft id of this voter.
-    pub raft_id: RaftId,
-    /// Status of Raft; `None` while it is not running.
-    pub raft: Option<RaftStatus>,
-    /// Why Raft has stopped. It does not start again; start a new voter.
-    pub problem: Option<SmolStr>,
-    /// True if other nodes replaced this voter while it was offline ([`Voter::observe`]).
-    /// It starts no elections until Raft makes it a voter again.
-    pub is_replaced: bool,
-}
-
-/// Status of the Raft instance.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RaftStatus {
-    /// The leader, if this voter knows one.
-    pub leader: Option<RaftId>,
-    /// True if this voter leads and has a quorum.
-    pub is_leader: bool,
-    /// Current term.
-    pub term: u64,
-    /// Index of the last applied entry.
-    pub applied: Option<u64>,
-    /// For a leader: milliseconds since a quorum last answered.
-    pub quorum_ack_ms: Option<u64>,
-    /// True while the voters are in a joint configuration.
-    pub is_joint: bool,
-    /// The voters.
-    pub voters: BTreeMap<RaftId, RaftNode>,
-    /// The learners.
-    pub learners: BTreeMap<RaftId, RaftNode>,
-    /// For a leader: nodes whose log is nearly complete.
-    pub caught_up: BTreeSet<RaftId>,
 }
 
 /// A running voter. It stops with [`Self::stop`] or when it is dropped.

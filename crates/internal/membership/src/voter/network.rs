@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership_machine::{RaftGroup, RaftId, RaftNode};
 use openraft::error::{
     Fatal, NetworkError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError,
     Unreachable,
@@ -16,7 +17,7 @@ use openraft::{OptionalSend, Snapshot};
 use protocol::MemberName;
 
 use crate::link::{RaftTransport, RaftTransportError};
-use crate::raft_types::{RaftGroup, RaftId, RaftNode, TypeConfig, Vote};
+use crate::raft_types::{TypeConfig, Vote};
 use crate::wire::{
     self, MESSAGE_BYTES_MAX, RaftRequest, RaftResponse, RequestHeader, RequestRejection,
 };

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use membership_machine::{AccessDenied, RaftId, RequestSender};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{ServerState, Snapshot};
 use protocol::{CommandError, MembershipCommand};
 use tokio::time::Instant;
 
 use crate::BoxFuture;
-use crate::raft_types::{CommandResult, RaftId, Vote};
+use crate::raft_types::{CommandResult, Vote};
 use crate::voter::Voter;
-use crate::voter::access::{self, AccessDenied, RequestSender};
+use crate::voter::access::{self};
 use crate::voter::supervisor::Raft;
 use crate::wire::{
     self, ProposalResult, RaftRequest, RaftResponse, RequestHeader, RequestRejection,

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use membership_machine::{RaftGroup, RaftId};
 use openraft::testing::{StoreBuilder, Suite};
 use protocol::{Copies, View};
 use tokio::sync::watch;
 
-use crate::raft_types::{RaftGroup, RaftId, RaftStorageError, TypeConfig};
+use crate::raft_types::{RaftStorageError, TypeConfig};
 use crate::store::RaftStore;
 use crate::voter::machine::StateMachine;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use membership_machine::{ClusterSnapshot, RaftGroup, RaftId, RaftNode};
 use openraft::error::Fatal;
 use openraft::{Config, ConfigError, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -12,8 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::link::RaftTransport;
-use crate::message::ClusterSnapshot;
-use crate::raft_types::{RaftGroup, RaftId, RaftNode, TypeConfig};
+use crate::raft_types::TypeConfig;
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::voter::access::DenialLog;

@@ -1,6 +1,5 @@
 //! Views: who is a member, who owns which slots, and how both change.
 
-pub mod clusters;
 mod command;
 mod placement;
 mod state;

@@ -11,7 +11,8 @@ use crate::membership::{Copies, Layout, Member, View};
 
 impl Layout {
     /// The configured number of copies when this layout began.
-    pub(crate) const fn wanted(&self) -> Copies {
+    #[must_use]
+    pub const fn wanted(&self) -> Copies {
         self.copies
     }
 

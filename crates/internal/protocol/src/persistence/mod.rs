@@ -24,7 +24,7 @@ use session::{Delta, SessionKey};
 pub use history::{LogHistory, LoggedView};
 pub use own_log::{FoundLog, ListId, LogSummary, Observed, OwnLog, RestorePolicy, Verdict};
 pub use processes::{KnownProcesses, ProcessList, Processes};
-pub use report::{LogReport, LogState, LogStatus, Unrestored};
+pub use report::{LogReport, Unrestored};
 use stop::Stop;
 
 /// The state of one key. The last record of a key in a log is the one that counts.

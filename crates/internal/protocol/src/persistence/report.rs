@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use session::Time;
 
-use super::{LogHistory, Processes};
+use super::Processes;
 
 /// What sessions that may yet return from a log mean for a session that no member has. Each level
 /// includes the one before.
@@ -53,37 +53,5 @@ impl LogReport {
     #[must_use]
     pub fn holds_requests(&self) -> bool {
         self.unrestored == Unrestored::Needed && self.restoring.is_some()
-    }
-}
-
-/// What a node of wire version 5 without a cluster says about its log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogStatus {
-    /// What the log says about itself.
-    pub history: LogHistory,
-    /// What has become of its sessions.
-    pub state: LogState,
-}
-
-/// What has become of the sessions in the log of a node of wire version 5.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LogState {
-    /// They wait for the other logs.
-    Waiting,
-    /// They wait for the clock, which is behind the log.
-    AheadOfClock,
-    /// They are restored or given up, or the log is new.
-    Settled,
-    /// They are given up, because the log is too old to say who ran last.
-    TooOld,
-    /// They are given up, because another log has shown that its node ran longer.
-    LeftBehind,
-}
-
-impl LogStatus {
-    /// True while the node has sessions, which it deletes if it joins a running cluster.
-    #[must_use]
-    pub const fn waits(&self) -> bool {
-        matches!(self.state, LogState::Waiting | LogState::AheadOfClock)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use membership::MembershipMessage;
+use membership_machine::MembershipMessage;
 use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::Frame;
 use protocol::{ClockState, Node, View, neighbours};
@@ -239,7 +239,7 @@ impl Driver {
 
     /// Returns false if the message was dropped.
     pub(crate) fn send_message(&self, peer: &NodeName, message: &MembershipMessage) -> bool {
-        let message = message.to_bytes();
+        let message = membership::encode_message(message);
         self.send(peer, transport::Lane::Control, &Frame::MembershipMessage(message))
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use membership_machine::ROLLOUT_GRACE;
 use protocol::wire::Frame;
 use protocol::{AppliedLimit, MemberName, MemoryUse, NodeProfile, Options};
 use tokio::sync::watch;
@@ -13,7 +14,6 @@ use super::Driver;
 use crate::cluster::peers::{ClusterState, member_name};
 use crate::config::shared::{is_released_sidecar, remove_visitor_settings};
 use crate::config::{Config, Program};
-use crate::limits::ROLLOUT_GRACE;
 
 /// The time between two calls of [`Driver::publish_profile`].
 pub(crate) const PROFILE_INTERVAL: Duration = Duration::from_secs(1);

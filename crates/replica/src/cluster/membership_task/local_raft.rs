@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::voters::VoterChange;
-use membership::{
-    ClusterSnapshot, MembershipMessage, ProposalClient, ProposeError, RaftSettings, RaftStore,
-    RequestSender, SnapshotVersion, Voter, VoterResponse,
+use membership::{ProposalClient, RaftSettings, RaftStore, Voter, VoterResponse};
+use membership_machine::voters::VoterChange;
+use membership_machine::{
+    ClusterSnapshot, LocalVoter, MembershipMessage, ProposeError, RequestSender, Route,
+    SnapshotVersion,
 };
 use protocol::{MembershipCommand, View};
 use tokio::sync::watch;
@@ -15,7 +16,6 @@ use transport::NodeName;
 
 use super::raft_rpc::RaftRpc;
 use crate::cluster::driver::Driver;
-use crate::cluster::membership_machine::{LocalVoter, Route};
 use crate::cluster::peer_quota::PeerQuota;
 
 /// A proposal without an answer fails after this time.

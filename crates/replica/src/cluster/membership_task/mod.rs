@@ -1,7 +1,7 @@
 //! The membership task: it makes this process a member of the cluster, keeps it a member, and takes
 //! it out again. Requests for sessions never wait for it.
 //!
-//! It decides nothing. It tells the state machine in `membership_machine` what has happened, and
+//! It decides nothing. It tells the state machine of `membership-machine` what has happened, and
 //! carries out the actions that the machine returns.
 //!
 //! ```text
@@ -19,17 +19,14 @@ mod record_file;
 mod search;
 mod task;
 
-use std::path::Path;
 use std::sync::Arc;
 
-use membership::ProposeError;
+use membership_machine::{LocalNode, Progress, ProposeError, RestoreProgress};
 use protocol::MembershipCommand;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::cluster::driver::{Driver, MembershipEvent};
-pub(crate) use crate::cluster::membership_machine::{LocalNode, Progress};
-use crate::config::ClusterSection;
-use crate::persistence::RestoreProgress;
+use crate::config::Config;
 use task::{Command, MembershipTask};
 
 /// Events that wait for this task. More are dropped: peers repeat their messages, and the next tick
@@ -53,13 +50,12 @@ impl MembershipHandle {
     pub(crate) fn new(
         driver: &Arc<Driver>,
         local: LocalNode,
-        config: &ClusterSection,
-        data_dir: Option<&Path>,
+        config: &Config,
         events: mpsc::Receiver<MembershipEvent>,
     ) -> (Self, impl Future<Output = ()> + Send + use<>) {
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let (sender, progress) = watch::channel(Progress::default());
-        let task = MembershipTask::new(driver, local, config, data_dir, sender);
+        let task = MembershipTask::new(driver, local, config, sender);
         (Self { commands, progress }, task.run(events, received))
     }
 

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use membership::{MembershipMessage, RaftTransport, RaftTransportError, ResponseFuture};
+use membership::{RaftTransport, RaftTransportError, ResponseFuture};
+use membership_machine::MembershipMessage;
 use parking_lot::Mutex;
 use protocol::MemberName;
 use tokio::sync::oneshot;

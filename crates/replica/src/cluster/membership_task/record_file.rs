@@ -3,49 +3,35 @@
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use membership_machine::{LastCluster, MemberRecord};
 use protocol::{MemberName, View};
 use serde::Serialize;
 use tokio::sync::watch;
-
-use crate::cluster::membership_machine::{LastCluster, MemberRecord};
 
 const FILE: &str = "members.json";
 
 /// The Raft log of the releases that kept it on disk. It stays untouched, so that they still start.
 const RAFT_FILE: &str = "raft.redb";
 
-/// The wire version of the last release that wrote [`RAFT_FILE`].
-const RAFT_FILE_VERSION: u8 = 4;
-
 /// A task writes each change, if the record is kept.
 #[derive(Default)]
 pub(super) struct RecordFile(watch::Sender<Option<LastCluster>>);
 
 impl RecordFile {
-    /// Reads the record of the node `name`. Without `needs_majority`, only its wire version matters.
-    pub(super) fn open(
-        data_dir: Option<&Path>,
-        name: &MemberName,
-        needs_majority: bool,
-    ) -> (Self, MemberRecord) {
-        let Some(data_dir) = data_dir else { return Default::default() };
-        let has_raft_file = data_dir.join(RAFT_FILE).exists();
-        if !has_raft_file && !needs_majority {
-            return Default::default();
-        }
+    /// Reads the record of the node `name`.
+    pub(super) fn open(data_dir: &Path, name: &MemberName) -> (Self, MemberRecord) {
         let path = data_dir.join(FILE);
-        let last = read(&path).filter(|last| last.members.contains(name));
-        let is_upgraded = last.as_ref().is_some_and(|last| last.wire_version > RAFT_FILE_VERSION);
-        let released = (has_raft_file && !is_upgraded).then(|| read_raft_file(data_dir, name));
-        let released = released.flatten();
-        // A damaged record may have named later members than the Raft file.
-        let last = if path.exists() { last } else { released.as_ref().map(LastCluster::of) };
-        let peers = released.iter().flat_map(|view| &view.members).filter(|it| it.name != *name);
-        let released_peers = peers.filter_map(|member| member.address.parse().ok()).collect();
+        let has_raft_file = data_dir.join(RAFT_FILE).exists();
         let has_history = has_raft_file || path.exists();
+        // Even a damaged record rules the Raft file out: it may have named later members.
+        let last = if has_raft_file && !path.exists() {
+            read_raft_file(data_dir, name).as_ref().map(LastCluster::of)
+        } else {
+            read(&path).filter(|last| last.members.contains(name))
+        };
         let file = Self::default();
         tokio::spawn(write_changes(path, file.0.subscribe()));
-        (file, MemberRecord { is_kept: true, last, has_history, has_raft_file, released_peers })
+        (file, MemberRecord { is_kept: true, last, has_history })
     }
 
     pub(super) fn write(&self, last: LastCluster) {
@@ -57,8 +43,7 @@ fn read_raft_file(data_dir: &Path, name: &MemberName) -> Option<View> {
     let path = data_dir.join(RAFT_FILE);
     membership::last_released_view(&path, name).unwrap_or_else(|error| {
         tracing::warn!(
-            "cannot read the members from {path:?}: {error}. If nodes of release 0.1.0 still run, \
-             cluster.seeds must list one of them"
+            "cannot read the members from {path:?}, so all expected nodes must start: {error}"
         );
         None
     })
@@ -109,7 +94,7 @@ mod tests {
     #[tokio::test]
     async fn a_restarted_minority_is_no_majority_whatever_expect_says() {
         let folder = tempfile::tempdir().unwrap();
-        let open = || RecordFile::open(Some(folder.path()), &"a".into(), true);
+        let open = || RecordFile::open(folder.path(), &"a".into());
         let (file, mut record) = open();
         assert!(record.is_majority(&names("abc"), 3) && !record.is_majority(&names("ab"), 3));
         file.write(record.update(&View::fixed(names("abcdefg"), Copies::All)).unwrap());

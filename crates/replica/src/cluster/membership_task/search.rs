@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use membership_machine::{Answer, Found, LookupError, Wanted};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use transport::{Endpoint, IdentifyError, Obstacle};
 
 use super::keyed_tasks::KeyedTasks;
-use crate::cluster::membership_machine::{Answer, Found, LookupError, Wanted};
 use crate::cluster::peers::member_name;
 use crate::config::Address;
 
@@ -60,7 +60,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    pub(super) fn start(endpoint: Endpoint, seeds: Vec<Address>) -> Self {
+    pub(super) fn start(endpoint: Endpoint, seeds: Vec<String>) -> Self {
         let (wanted, to_search) = watch::channel(Wanted::default());
         let (from_search, found) = watch::channel(Found::default());
         let task = tokio::spawn(search(endpoint, seeds, to_search, from_search));
@@ -93,7 +93,7 @@ impl Drop for Search {
 // Rule keep-searching (G7).
 async fn search(
     endpoint: Endpoint,
-    seeds: Vec<Address>,
+    seeds: Vec<String>,
     wanted: watch::Receiver<Wanted>,
     found: watch::Sender<Found>,
 ) {
@@ -120,7 +120,7 @@ async fn search(
             }
         };
         let Wanted { absent, lost, known, is_member } = wanted.borrow().clone();
-        let targets: BTreeSet<&Address> = seeds.iter().chain(&absent).chain(&lost).collect();
+        let targets: BTreeSet<&String> = seeds.iter().chain(&absent).chain(&lost).collect();
         resting_until.retain(|_, until| *until > Instant::now());
         round += usize::from(is_round);
         let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
@@ -157,7 +157,12 @@ fn end_of_rest(asked: Instant, answered: Instant) -> Instant {
     answered + ((answered - asked) * REST_FACTOR).min(REST_MAX)
 }
 
-async fn resolve(seed: Address) -> Result<Vec<SocketAddr>, LookupError> {
+async fn resolve(target: String) -> Result<Vec<SocketAddr>, LookupError> {
+    // The address of a member comes from a peer, and may be any text.
+    let seed = match target.parse::<Address>() {
+        Ok(seed) => seed,
+        Err(error) => return Err(LookupError { message: error.to_string(), is_definite: true }),
+    };
     let resolved = tokio::net::lookup_host((seed.host(), seed.port()));
     match timeout(RESOLVE_TIMEOUT, resolved).await {
         Ok(Ok(addresses)) => Ok(addresses.take(ADDRESSES_PER_SEED_MAX).collect()),

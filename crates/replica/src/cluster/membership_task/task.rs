@@ -1,9 +1,13 @@
 //! The loop around the [`MembershipMachine`]: it gathers the inputs and carries out the actions.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use membership::{ClusterSnapshot, MembershipMessage, ProposeError, RaftNode, RaftStore};
+use membership::RaftStore;
+use membership_machine::{
+    Action, ClusterSnapshot, Connection, Found, LocalLog, LocalNode, MembershipMachine,
+    MembershipMessage, NewGroup, Observation, Progress, ProposalKind, ProposeError, RaftNode,
+    RestoreProgress, Settings, ShardStatus, Stage, TICK,
+};
 use protocol::{MemberName, MembershipCommand};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
@@ -14,13 +18,9 @@ use super::local_raft::LocalRaft;
 use super::record_file::RecordFile;
 use super::search::Search;
 use crate::cluster::driver::{Driver, MembershipEvent};
-use crate::cluster::membership_machine::{
-    Action, Addition, Connection, Found, LocalLog, LocalNode, MembershipMachine, NewGroup,
-    Observation, Progress, ProposalKind, ShardStatus, Stage, TICK,
-};
 use crate::cluster::peers::{member_name, name_in_use};
-use crate::config::{ClusterSection, WithoutMajority, shared};
-use crate::persistence::RestoreProgress;
+use crate::config::{Config, WithoutMajority, shared};
+use crate::limits::{COMMIT_TIMEOUT, FIRST_JOIN_TIMEOUT};
 
 #[derive(Debug)]
 pub(super) enum Command {
@@ -81,23 +81,27 @@ impl MembershipTask {
     pub(super) fn new(
         driver: &Arc<Driver>,
         local: LocalNode,
-        config: &ClusterSection,
-        data_dir: Option<&Path>,
+        config: &Config,
         progress: watch::Sender<Progress>,
     ) -> Self {
-        let needs_majority = config.without_majority == WithoutMajority::Refuse;
-        let (record_file, record) = RecordFile::open(data_dir, &local.name, needs_majority);
+        let settings = settings(config);
+        let data_dir = config.node().data_dir.as_deref();
+        let (record_file, record) = match data_dir {
+            Some(data_dir) if settings.needs_majority => RecordFile::open(data_dir, &local.name),
+            Some(_) | None => Default::default(),
+        };
+        let search = Search::start(driver.endpoint.clone(), settings.seeds.clone());
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            machine: MembershipMachine::new(local, config.clone(), record),
+            machine: MembershipMachine::new(local, settings, record),
             driver: driver.clone(),
             started: Instant::now(),
             ticks,
             is_resting: false,
             progress,
             raft: LocalRaft::new(driver),
-            search: Search::start(driver.endpoint.clone(), config.seeds.clone()),
+            search,
             proposals: KeyedTasks::default(),
             record_file,
             leaving: Vec::new(),
@@ -188,7 +192,6 @@ impl MembershipTask {
         let connections = cluster.connections.iter().map(|(name, connected)| {
             let connection = Connection {
                 start: connected.announced.0,
-                version: protocol::wire::WIRE_VERSION,
                 is_member: connected.incarnation.is_some(),
                 exchanges_heartbeats: cluster.liveness.is_neighbour(name),
                 memory: self.driver.memory_of(name),
@@ -292,23 +295,17 @@ impl MembershipTask {
     }
 
     fn handle_message(&mut self, peer: &NodeName, bytes: &[u8]) -> Next {
-        let Some(message) = MembershipMessage::from_bytes(bytes) else {
+        let Some(message) = membership::decode_message(bytes) else {
             self.driver.meters.frames_undecodable.count();
             self.driver.endpoint.disconnect(peer, "cannot decode a membership message");
             return Next::Advance;
         };
         let name = member_name(peer);
-        let (status, details, addition) = match message {
-            MembershipMessage::NodeStatus(status) => (status, None, Addition::None),
-            MembershipMessage::DetailedStatus(status, details) => {
-                (status, Some(details), Addition::None)
-            }
-            MembershipMessage::StatusWithLog(status, details, offer) => {
-                (status, Some(details), Addition::ReleasedLog(offer.log))
-            }
-            MembershipMessage::StatusWithReport(status, details, report) => {
-                (status, Some(details), Addition::Report(*report))
-            }
+        let status = match message {
+            MembershipMessage::Status(status) => *status,
+            MembershipMessage::Retired0(never)
+            | MembershipMessage::Retired5(never)
+            | MembershipMessage::Retired6(never) => match never {},
             MembershipMessage::ClusterSnapshot(snapshot) => {
                 self.machine.handle_snapshot(&name, *snapshot);
                 return Next::Advance;
@@ -339,8 +336,8 @@ impl MembershipTask {
             }
         };
         let incarnation = self.driver.peers.incarnation_of(peer);
-        let is_known = self.machine.knows_status(&name, &status, details, &addition);
-        self.machine.handle_status(name, incarnation, status, details, addition);
+        let is_known = self.machine.knows_status(&name, &status);
+        self.machine.handle_status(name, incarnation, status);
         match (is_known, self.is_resting) {
             (false, _) => Next::Advance,
             (true, false) => Next::AdvanceAsUsual,
@@ -440,6 +437,22 @@ impl MembershipTask {
         }
         self.observe();
         self.machine.handle_voter(self.raft.state());
+    }
+}
+
+fn settings(config: &Config) -> Settings {
+    let cluster = config.cluster();
+    Settings {
+        seeds: cluster.seeds.iter().map(ToString::to_string).collect(),
+        expect: cluster.expect,
+        voters: cluster.voters,
+        voter_replace_after: cluster.voter_replace_after,
+        return_within: cluster.return_within,
+        needs_majority: cluster.without_majority == WithoutMajority::Refuse,
+        configured: config.replication().configured(),
+        ack_required: config.replication().ack_required,
+        commit_timeout: COMMIT_TIMEOUT,
+        first_join_timeout: FIRST_JOIN_TIMEOUT,
     }
 }
 

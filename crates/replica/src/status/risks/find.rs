@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use membership_machine::{Backups, Progress, too_little_memory};
 use protocol::limits::EVICT_ABOVE_PERCENT;
 use protocol::{Doubt, Member, MemberName, NodeProfile, View};
 use transport::CertificateProblem;
 
 use super::{Risk, RiskKind};
 use crate::cluster::driver::{EVICTED, FULL};
-use crate::cluster::membership_task::Progress;
-use crate::config::{Backups, EMPTY_SEEDS, too_little_memory};
+use crate::config::EMPTY_SEEDS;
 
 /// Zones are uneven if a member holds this many times its share. Three nodes in two zones stay
 /// below it.

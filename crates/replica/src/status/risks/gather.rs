@@ -5,9 +5,10 @@ use std::sync::Weak;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use membership_machine::ROLLOUT_GRACE;
+
 use super::find::{Facts, find_risks};
 use super::{Risk, RiskKind};
-use crate::limits::ROLLOUT_GRACE;
 use crate::replica::Shared;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use membership_machine::Progress;
 use protocol::{Copies, MemberName, MemoryUse, NodeProfile, View};
 
 use super::RiskKind::{
     self, FewCopies, LastCopy, MissingNodes, NoRoom, Seeds, SettingsDiffer, UnevenZones, Unsettled,
 };
 use super::find::{Facts, differing_settings, find_risks};
-use crate::cluster::membership_task::Progress;
 
 pub(super) const TWO: Copies = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
 

@@ -1,0 +1,423 @@
+//! Decides when a node founds a cluster, recovers its own, or moves to another one.
+//!
+//! Sessions merge, so a second cluster is only a partition. Nothing here prevents one. Instead,
+//! every node moves towards the highest generation, and the larger cluster makes sure that it has
+//! the highest. The caller measures the times and carries out the [`ClusterStep`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::limits::EPOCHS_AHEAD_MAX;
+use protocol::{MemberName, Rule, Rules, View};
+use session::Time;
+
+/// How long a node waits for a leader, or for nodes that start with it, in milliseconds. Several
+/// elections fit into this time.
+pub const RECOVER_AFTER_MS: u64 = 10_000;
+
+/// How long a leader connects to the members of a higher cluster before it calls that cluster
+/// smaller, in milliseconds.
+pub(crate) const OUTBID_AFTER_MS: u64 = 3_000;
+
+/// How long a node without seeds listens before it founds a cluster, in milliseconds. The members
+/// of an existing cluster try their seeds every second.
+pub const LISTEN_MS: u64 = 2_000;
+
+/// Log entries that a lost majority may have committed. Their indexes may be incarnations, so a new
+/// generation skips them.
+const UNKNOWN_ENTRIES_MAX: u64 = EPOCHS_AHEAD_MAX;
+
+/// Range of the random part of a generation. Two clusters that start from the same index then use
+/// different incarnations, except with a probability of about one in 30,000 per million entries.
+const RANDOM_RANGE: u64 = 1 << 36;
+
+/// The largest log index that a node accepts from a peer at this time. It grows by almost
+/// 2^22 each second, so a higher generation always exists, whatever a peer has announced. It stays
+/// below 2^54, because indexes become incarnations, whose upper bits are the edition (rule E4).
+// Rule generation-is-unique (G3).
+#[must_use]
+pub fn index_max(now: Time) -> u64 {
+    // The lower limit is for a clock that was never set.
+    now.0.clamp(1 << 40, (1 << 42) - 1) << 12
+}
+
+/// The generation of a new Raft group, which is also its first log index. `highest` is the highest
+/// generation or epoch that this node knows.
+// Rule generation-is-unique (G3).
+#[must_use]
+pub(crate) fn next_generation(highest: u64, random: u64, now: Time) -> u64 {
+    let lowest = highest.saturating_add(UNKNOWN_ENTRIES_MAX);
+    let room = index_max(now).saturating_sub(lowest) / 2;
+    lowest.saturating_add(random % room.clamp(1, RANDOM_RANGE))
+}
+
+/// A node that the deciding node reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReachedNode {
+    /// The generation of its view; `None` if it knows no cluster.
+    pub(crate) generation: Option<u64>,
+    /// True if it leads that generation.
+    pub(crate) leads: bool,
+    /// True if it leads that generation, or reaches the leader.
+    pub(crate) has_leader: bool,
+    /// True if it is the process that the view of the deciding node lists under its name.
+    pub(crate) is_member: bool,
+}
+
+/// What the addresses in the seeds have answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SeedAnswers {
+    /// There are no seeds.
+    NoSeeds,
+    /// The seeds list this node, and it reaches the nodes at all other addresses.
+    All,
+    /// It reaches no node, and an address neither answers nor refuses: a firewall may drop UDP.
+    Silent,
+    /// Anything else.
+    Some,
+}
+
+/// The settings that concern founding and recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ClusterPolicy {
+    /// Number of nodes that found a cluster at once. After a wait, more than half are enough.
+    pub(crate) expect: usize,
+    /// The wait before founding behind silent seeds, in milliseconds.
+    pub(crate) silent_wait_ms: u64,
+    /// True if a minority must never accept writes. Only a majority of the view then recovers.
+    pub(crate) needs_majority: bool,
+}
+
+/// What a node knows about its cluster and the nodes around it.
+#[derive(Clone, Debug)]
+pub(crate) struct Surroundings<'a> {
+    /// The name of this node.
+    pub(crate) name: &'a MemberName,
+    /// Its latest view.
+    pub(crate) view: Option<&'a View>,
+    /// True if it is a member of that view.
+    pub(crate) is_member: bool,
+    /// True if it leads that generation.
+    pub(crate) leads: bool,
+    /// How long it has been without a leader, in milliseconds. For a leader: how long it has been
+    /// unable to remove a failed member, or has seen a peer ahead of its log.
+    pub(crate) stuck_ms: u64,
+    /// The other nodes that it reaches.
+    pub(crate) reached: BTreeMap<MemberName, ReachedNode>,
+    /// The views of other generations that these nodes have sent.
+    pub(crate) other_views: Vec<&'a View>,
+    /// How long it has seen a higher generation with a leader, in milliseconds.
+    pub(crate) outranked_ms: u64,
+    /// What its seeds have answered.
+    pub(crate) seeds: SeedAnswers,
+    /// With [`ClusterPolicy::needs_majority`]: true if the nodes in reach are known to be one.
+    pub(crate) has_founding_majority: bool,
+}
+
+/// What a node must do now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClusterStep {
+    /// Nothing.
+    Stay,
+    /// Found a cluster without members, and join it.
+    Found,
+    /// Continue the view in a new generation, with the members in reach.
+    Recover,
+    /// Adopt the view of this generation.
+    Follow(u64),
+}
+
+impl Surroundings<'_> {
+    /// The next step of this node.
+    #[must_use]
+    pub(crate) fn decide(&self, policy: &ClusterPolicy) -> ClusterStep {
+        let rules = Rules::default();
+        if self.awaits_moved_member() {
+            return ClusterStep::Stay;
+        }
+        // Rule follow-higher-generation (G4).
+        let not_smaller = self
+            .higher_views()
+            .filter(|view| self.size(view) >= self.outside(view) || rules.off(Rule::LargerStays));
+        if let Some(view) = not_smaller.max_by_key(|view| (self.size(view), view.generation)) {
+            return ClusterStep::Follow(view.generation);
+        }
+        if self.view.is_none() {
+            return if self.may_found(policy, rules) {
+                ClusterStep::Found
+            } else {
+                ClusterStep::Stay
+            };
+        }
+        // Rule larger-cluster-outbids (G5).
+        let outbids = self.leads
+            && self.outranked_ms >= OUTBID_AFTER_MS
+            && self.higher_views().next().is_some()
+            && !rules.off(Rule::LargerOutbids);
+        // Rule recover-without-leader (G2).
+        let recovers = self.stuck_ms >= RECOVER_AFTER_MS
+            && (self.leads || self.is_first() && !self.has_leader_out_of_reach())
+            && !rules.off(Rule::StuckRecovers);
+        if !outbids && !recovers {
+            ClusterStep::Stay
+        } else if self.is_member && (!policy.needs_majority || self.reaches_majority()) {
+            ClusterStep::Recover
+        } else if !self.is_member && self.may_found_again(policy) {
+            ClusterStep::Found
+        } else {
+            ClusterStep::Stay
+        }
+    }
+
+    /// The members in reach that have not moved to a higher generation, without this node.
+    pub(crate) fn companions(&self) -> impl Iterator<Item = &MemberName> {
+        let own = self.generation();
+        let stays = move |node: &ReachedNode| node.is_member && node.generation <= own;
+        self.reached.iter().filter(move |(_, node)| stays(node)).map(|(name, _)| name)
+    }
+
+    fn generation(&self) -> Option<u64> {
+        self.view.map(|view| view.generation)
+    }
+
+    /// True if a member has moved to a higher generation whose view or leader is not known yet. It
+    /// may have recovered this cluster a moment ago, and its status arrives first.
+    fn awaits_moved_member(&self) -> bool {
+        let is_known = |generation| self.higher_views().any(|it| Some(it.generation) == generation);
+        let has_moved = |node: &ReachedNode| {
+            node.is_member && node.generation > self.generation() && !is_known(node.generation)
+        };
+        self.stuck_ms < RECOVER_AFTER_MS + OUTBID_AFTER_MS && self.reached.values().any(has_moved)
+    }
+
+    /// The views of higher generations whose leader is in reach.
+    fn higher_views(&self) -> impl Iterator<Item = &View> {
+        self.other_views.iter().copied().filter(|view| {
+            let generation = Some(view.generation);
+            let leads = |node: &ReachedNode| node.leads && node.generation == generation;
+            generation > self.generation() && self.reached.values().any(leads)
+        })
+    }
+
+    /// Counts the nodes in reach that belong to a cluster. Names in a list do not count, so one
+    /// stolen certificate is one node.
+    fn size(&self, view: &View) -> usize {
+        let names = names(view);
+        let belongs = |(name, node): &(&MemberName, &ReachedNode)| {
+            node.generation == Some(view.generation) || names.contains(name)
+        };
+        self.reached.iter().filter(belongs).count()
+    }
+
+    /// Counts the members of this node's cluster that are in reach and that `view` omits.
+    fn outside(&self, view: &View) -> usize {
+        let names = names(view);
+        let members = self.companions().chain(self.is_member.then_some(self.name));
+        members.filter(|name| !names.contains(name)).count()
+    }
+
+    /// True if no node of this generation in reach comes before this one: members first, by name.
+    fn is_first(&self) -> bool {
+        let own = (!self.is_member, self.name);
+        self.reached.iter().all(|(name, node)| {
+            let is_rival = node.generation == self.generation();
+            !is_rival || own < (!node.is_member, name)
+        })
+    }
+
+    /// True if only the link to the leader is missing. A recovery would take the nodes in between
+    /// away from that leader, which would then take them back.
+    fn has_leader_out_of_reach(&self) -> bool {
+        let is_led = |node: &ReachedNode| node.has_leader && node.generation >= self.generation();
+        self.reached.values().any(is_led) && !self.reached.values().any(|node| node.leads)
+    }
+
+    fn reaches_majority(&self) -> bool {
+        let members = self.view.map_or(0, |view| view.members.len());
+        // Restarted members count if their disks agree that the nodes in reach are a majority.
+        2 * (1 + self.companions().count()) > members || self.has_founding_majority
+    }
+
+    // Rule lowest-name-founds (G1).
+    fn may_found(&self, policy: &ClusterPolicy, rules: Rules) -> bool {
+        let goes_first = |(name, node): (&MemberName, &ReachedNode)| {
+            node.generation.is_some() || name < self.name
+        };
+        if self.reached.iter().any(goes_first) && !rules.off(Rule::LowestFounds) {
+            return false;
+        }
+        let nodes = 1 + self.reached.len();
+        let is_complete = nodes >= policy.expect;
+        let wait_ms = match self.seeds {
+            SeedAnswers::Silent => policy.silent_wait_ms.max(RECOVER_AFTER_MS),
+            SeedAnswers::All if is_complete => 0,
+            SeedAnswers::NoSeeds | SeedAnswers::Some if is_complete && policy.expect > 1 => 0,
+            SeedAnswers::NoSeeds if is_complete => LISTEN_MS,
+            SeedAnswers::NoSeeds | SeedAnswers::All | SeedAnswers::Some => RECOVER_AFTER_MS,
+        };
+        let are_enough = match policy.needs_majority {
+            true => self.has_founding_majority,
+            false => 2 * nodes > policy.expect,
+        };
+        are_enough && self.stuck_ms >= wait_ms
+    }
+
+    /// For a node that knows a cluster, but is not a member and reaches none.
+    fn may_found_again(&self, policy: &ClusterPolicy) -> bool {
+        let leads = |node: &ReachedNode| node.leads;
+        // A leader of a lower generation outbids, so a second cluster is not needed.
+        !self.reached.values().any(leads) && (!policy.needs_majority || self.has_founding_majority)
+    }
+}
+
+fn names(view: &View) -> BTreeSet<&MemberName> {
+    view.members.iter().map(|member| &member.name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::Copies;
+
+    use super::*;
+
+    const SERVE: ClusterPolicy =
+        ClusterPolicy { expect: 1, silent_wait_ms: 120_000, needs_majority: false };
+    const REFUSE: ClusterPolicy = ClusterPolicy { needs_majority: true, ..SERVE };
+    const NEW: ReachedNode =
+        ReachedNode { generation: None, leads: false, has_leader: false, is_member: false };
+    const MEMBER: ReachedNode = ReachedNode { generation: Some(5), is_member: true, ..NEW };
+    const HIGHER: ReachedNode = ReachedNode { generation: Some(9), ..NEW };
+    const HIGHER_LEADER: ReachedNode = ReachedNode { leads: true, has_leader: true, ..HIGHER };
+    static NAME: MemberName = MemberName(smol_str::SmolStr::new_static("b"));
+
+    /// Each letter is a member.
+    fn view(generation: u64, members: &str) -> View {
+        let names = members.chars().map(|name| name.to_string().as_str().into());
+        View { generation, ..View::fixed(names, Copies::All) }
+    }
+
+    /// The node b, which is a member of `view` if it has one.
+    fn node<'a>(view: Option<&'a View>, reached: &[(&str, ReachedNode)]) -> Surroundings<'a> {
+        Surroundings {
+            name: &NAME,
+            view,
+            is_member: view.is_some(),
+            leads: false,
+            stuck_ms: 0,
+            reached: reached.iter().map(|(name, node)| ((*name).into(), *node)).collect(),
+            other_views: Vec::new(),
+            outranked_ms: 0,
+            seeds: SeedAnswers::Some,
+            has_founding_majority: false,
+        }
+    }
+
+    /// The first step other than `Stay`, and after how many seconds.
+    fn first_step(node: &Surroundings<'_>, policy: &ClusterPolicy) -> Option<(ClusterStep, u64)> {
+        (0..200).find_map(|seconds| {
+            let (stuck_ms, outranked_ms) = (seconds * 1_000, seconds * 1_000);
+            let step = Surroundings { stuck_ms, outranked_ms, ..node.clone() }.decide(policy);
+            (step != ClusterStep::Stay).then_some((step, seconds))
+        })
+    }
+
+    /// Tests rule lowest-name-founds (G1).
+    #[test]
+    fn the_wait_before_founding_depends_on_seeds_and_expect() {
+        let wait = |seeds, expect, reached: &[_]| {
+            let node = Surroundings { seeds, ..node(None, reached) };
+            let (step, seconds) = first_step(&node, &ClusterPolicy { expect, ..SERVE })?;
+            assert_eq!(step, ClusterStep::Found);
+            Some(seconds)
+        };
+        assert_eq!(wait(SeedAnswers::All, 1, &[("c", NEW)]), Some(0));
+        assert_eq!(wait(SeedAnswers::Some, 1, &[("c", NEW)]), Some(10));
+        assert_eq!(wait(SeedAnswers::NoSeeds, 1, &[]), Some(2));
+        assert_eq!(wait(SeedAnswers::Silent, 1, &[]), Some(120));
+        assert_eq!(wait(SeedAnswers::Some, 2, &[("c", NEW)]), Some(0));
+        assert_eq!(wait(SeedAnswers::All, 3, &[("c", NEW)]), Some(10));
+        assert_eq!(wait(SeedAnswers::Silent, 2, &[]), None, "half is not enough");
+        assert_eq!(wait(SeedAnswers::All, 1, &[("a", NEW)]), None, "a founds");
+        assert_eq!(wait(SeedAnswers::All, 1, &[("c", HIGHER)]), None, "c recovers");
+    }
+
+    /// Tests rule recover-without-leader (G2).
+    #[test]
+    fn the_first_member_in_reach_recovers() {
+        let view = view(5, "abcd");
+        let step = |reached: &[_]| first_step(&node(Some(&view), reached), &SERVE);
+        assert_eq!(step(&[("c", MEMBER)]), Some((ClusterStep::Recover, 10)));
+        assert_eq!(step(&[("a", MEMBER)]), None);
+        let has_just_recovered = ReachedNode { is_member: true, ..HIGHER };
+        assert_eq!(step(&[("a", has_just_recovered)]), Some((ClusterStep::Recover, 13)));
+        let restarted = ReachedNode { is_member: false, ..MEMBER };
+        assert_eq!(step(&[("a", restarted)]), Some((ClusterStep::Recover, 10)));
+        let leader = Surroundings { leads: true, ..node(Some(&view), &[("a", MEMBER)]) };
+        assert_eq!(first_step(&leader, &SERVE), Some((ClusterStep::Recover, 10)));
+        let removed = |reached| Surroundings { is_member: false, ..node(Some(&view), reached) };
+        assert_eq!(first_step(&removed(&[("c", MEMBER)]), &SERVE), None);
+        assert_eq!(first_step(&removed(&[]), &SERVE), Some((ClusterStep::Found, 10)));
+    }
+
+    /// Tests rule recover-without-leader (G2).
+    #[test]
+    fn a_cut_link_to_the_leader_starts_no_generation() {
+        let view = view(5, "abc");
+        let member = node(Some(&view), &[("c", ReachedNode { has_leader: true, ..MEMBER })]);
+        assert_eq!(first_step(&member, &SERVE), None);
+        assert_eq!(first_step(&Surroundings { is_member: false, ..member }, &SERVE), None);
+    }
+
+    /// Tests rules lowest-name-founds (G1), recover-without-leader (G2).
+    #[test]
+    fn a_minority_that_must_refuse_writes_starts_no_cluster() {
+        let view = view(5, "abcd");
+        assert_eq!(first_step(&node(Some(&view), &[("c", MEMBER), ("d", NEW)]), &REFUSE), None);
+        let majority = node(Some(&view), &[("c", MEMBER), ("d", MEMBER)]);
+        assert_eq!(first_step(&majority, &REFUSE), Some((ClusterStep::Recover, 10)));
+        let removed = Surroundings { is_member: false, ..node(Some(&view), &[]) };
+        assert_eq!(first_step(&removed, &REFUSE), None);
+        let restarted = node(None, &[("c", NEW)]);
+        assert_eq!(first_step(&restarted, &REFUSE), None);
+        let enough = Surroundings { has_founding_majority: true, ..restarted };
+        assert_eq!(first_step(&enough, &REFUSE), Some((ClusterStep::Found, 10)));
+    }
+
+    /// Tests rules follow-higher-generation (G4), larger-cluster-outbids (G5).
+    #[test]
+    fn the_smaller_cluster_moves() {
+        let own = view(5, "bc");
+        let step = |members: &str, reached: &[_]| {
+            let other = view(9, members);
+            let node = node(Some(&own), reached);
+            first_step(&Surroundings { leads: true, other_views: vec![&other], ..node }, &SERVE)
+        };
+        let follows = Some((ClusterStep::Follow(9), 0));
+        let outbids = Some((ClusterStep::Recover, 3));
+        assert_eq!(step("xy", &[("c", MEMBER), ("x", HIGHER_LEADER), ("y", HIGHER)]), follows);
+        assert_eq!(step("x", &[("c", MEMBER), ("x", HIGHER_LEADER)]), outbids);
+        assert_eq!(step("uvwx", &[("c", MEMBER), ("x", HIGHER_LEADER)]), outbids, "only names");
+        assert_eq!(step("bc", &[("c", HIGHER_LEADER)]), follows, "c has recovered");
+        let without_leader = step("xy", &[("x", HIGHER), ("y", HIGHER)]);
+        assert_eq!(without_leader, Some((ClusterStep::Recover, 10)));
+    }
+
+    /// Tests rule generation-is-unique (G3).
+    #[test]
+    fn a_higher_generation_always_exists() {
+        let now = Time(1_800_000_000_000);
+        assert_eq!(next_generation(7, 3, now), 7 + UNKNOWN_ENTRIES_MAX + 3);
+        assert!(next_generation(0, u64::MAX, now) < UNKNOWN_ENTRIES_MAX + RANDOM_RANGE);
+        let later = now.plus(RECOVER_AFTER_MS);
+        for random in [0, 1 << 35, u64::MAX] {
+            let generation = next_generation(index_max(now), random, later);
+            assert!(index_max(now) < generation && generation < index_max(later));
+        }
+    }
+
+    /// Tests rule generation-is-unique (G3).
+    #[test]
+    fn the_largest_index_is_an_incarnation_with_editions() {
+        let largest = session::Incarnation(index_max(Time(u64::MAX)));
+        assert_eq!(largest.edition(1).process(), largest);
+    }
+}

@@ -1,0 +1,153 @@
+//! How this node leaves the cluster: it announces that it leaves, hands over its sessions and its
+//! vote, and is removed from the view.
+
+use std::time::Duration;
+
+use protocol::{Member, MemberName, MembershipCommand};
+use session::Incarnation;
+
+use crate::clusters::RECOVER_AFTER_MS;
+use crate::inputs::{LocalLog, ShardStatus, Stage};
+use crate::knowledge::Knowledge;
+use crate::output::{Action, Output};
+use crate::proposals::ProposalKind;
+use crate::restore::has_two_owners;
+
+/// A node that has handed over everything waits this long for a leader, in milliseconds. Then it
+/// stops without leaving, and the others remove it.
+const LEADER_WAIT_MS: u64 = 3_000;
+
+/// When all members stop together, each waits this long for the others to finish their requests.
+const FINISH_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(crate) struct Departure {
+    /// True once the others were told, or could not be told.
+    is_announced: bool,
+    /// The epoch in which this node first had nothing left to hand over, and when that was.
+    handed_over: Option<(u64, Duration)>,
+    /// Since when this process is about to exit.
+    finishing_since: Option<Duration>,
+}
+
+impl Departure {
+    pub(crate) const fn is_finishing(&self) -> bool {
+        self.finishing_since.is_some()
+    }
+
+    pub(crate) const fn handle_drain_result(&mut self) {
+        self.is_announced = true;
+    }
+
+    pub(crate) const fn finish(&mut self, now: Duration) {
+        self.finishing_since = Some(now);
+    }
+
+    /// Takes the next step of a member that stops. `stuck_ms` is the time without a leader.
+    // Rule drain-then-leave (V12).
+    pub(crate) fn advance(
+        &mut self,
+        known: &Knowledge,
+        shards: &ShardStatus,
+        stuck_ms: u64,
+        output: &mut Output,
+    ) {
+        let Some(incarnation) = known.shard_view.incarnation() else { return };
+        if !known.is_stopping() || known.retired_incarnation().is_some() {
+            return;
+        }
+        let members = known.cluster.members();
+        let is_own = |member: &Member| member.incarnation == Some(incarnation);
+        let is_draining = members.iter().any(|member| is_own(member) && member.leaving);
+        // A member that has just joined is not suspected, although it has yet to answer.
+        let can_take_over = |it: &Member| !is_own(it) && !it.leaving && known.suspected.answers(it);
+        let is_last = !members.iter().any(can_take_over);
+        // The announcement comes first, even if this node is the last one: nodes that leave at the
+        // same time must not wait for each other.
+        let may_leave = known.stage == Stage::Leaving;
+        if !(is_draining || may_leave && self.is_announced && is_last) {
+            output.propose(ProposalKind::Drain, MembershipCommand::Drain { incarnation });
+        } else if may_leave && is_last {
+            if !reaches_successor(known) {
+                output.push(Action::ReportLeft);
+            }
+        } else if may_leave && shards.has_handed_over {
+            if !known.has_leader() && stuck_ms >= LEADER_WAIT_MS {
+                output.push(Action::ReportLeft);
+            } else if !self.is_needed(known, incarnation) && !must_keep_vote(known) {
+                output.propose(ProposalKind::Leave, MembershipCommand::Leave { incarnation });
+            }
+        }
+    }
+
+    /// True once this process may exit. If all members stop, its log first notes that each of them
+    /// has the logouts of the others: the next start then survives the loss of a disk.
+    // Rule spare-log (J9).
+    pub(crate) fn may_exit(&self, known: &Knowledge, log: Option<LocalLog>) -> bool {
+        let Some(since) = self.finishing_since else { return false };
+        let may_finish = |Member { name, leaving, .. }: &Member| {
+            let is_connected = known.observed.connections.contains_key(name);
+            let has_log = is_connected && known.peers.log_report(name).is_some();
+            *leaving && (has_log || *name == known.local.name)
+        };
+        let waits = known.is_member()
+            && log.is_some_and(|log| !log.is_redundant)
+            && known.cluster.view().is_some_and(|view| {
+                view.members.len() > 2
+                    && has_two_owners(view)
+                    && view.members.iter().all(may_finish)
+            });
+        !waits || known.now() >= since + FINISH_WAIT
+    }
+
+    /// True while edits may be on their way to this node, which has handed over its sessions, or its
+    /// answers on the way back. No sender waits longer than a commit may take.
+    // Rule drain-then-leave (V12).
+    fn is_needed(&mut self, known: &Knowledge, own: Incarnation) -> bool {
+        let Some(view) = known.cluster.view() else { return false };
+        let (epoch, since) = *self.handed_over.get_or_insert((view.epoch, known.observed.now));
+        let may_need = |name: &MemberName| {
+            let Some(peer) = known.peers.get(name) else { return false };
+            let is_behind = peer.status.seen.is_some_and(|seen| seen.epoch < epoch);
+            is_behind || peer.status.needed.contains(&own)
+        };
+        known.now() < since + known.settings.commit_timeout
+            && known.reached_nodes().iter().any(|(name, node)| node.is_member && may_need(name))
+    }
+}
+
+/// True if this node is asked to leave, and has no membership that it could end.
+pub(crate) fn has_nothing_to_leave(known: &Knowledge, shards: &ShardStatus, stuck_ms: u64) -> bool {
+    if known.stage != Stage::Leaving {
+        return false;
+    }
+    // A majority would have recovered by now, and a minority can neither join nor leave.
+    let is_minority = known.needs_majority() && stuck_ms > 2 * RECOVER_AFTER_MS;
+    // A node that was removed before it had handed over its sessions joins again to do so.
+    let can_return = shards.has_data_to_return && !known.reached_nodes().is_empty();
+    let is_out = !known.is_member() && known.retired_incarnation().is_none() && !can_return;
+    is_minority || is_out || known.cluster.view().is_none()
+}
+
+/// True if a node outside the view can take the sessions once it has joined or merged.
+// Rule last-member-waits (G8).
+fn reaches_successor(known: &Knowledge) -> bool {
+    // Without a leader, a cluster that needs a majority admits nobody.
+    let may_grow = known.has_leader() || !known.needs_majority();
+    let stays = |name| known.peers.status(name).is_some_and(|status| !status.is_stopping);
+    may_grow && known.reached_nodes().iter().any(|(name, node)| !node.is_member && stays(name))
+}
+
+/// True while this node votes and another member could vote instead. Uses the known snapshot,
+/// because the local Raft is not told that it has lost its vote.
+fn must_keep_vote(known: &Knowledge) -> bool {
+    let (Some(voter), Some(snapshot)) = (&known.voter, known.cluster.snapshot()) else {
+        return false;
+    };
+    let can_vote = |member: &Member| {
+        let peer = known.peers.get(&member.name);
+        !member.leaving && peer.is_some_and(|it| it.status.voter.is_some() && !it.is_silent)
+    };
+    snapshot.voters.contains_key(&voter.status.raft_id)
+        && snapshot.view.members.iter().any(can_vote)
+}

@@ -1,0 +1,185 @@
+//! Everything that this node has heard, and what follows from it directly. The parts that decide
+//! only read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
+use protocol::{Member, MemberName, Rule, Rules};
+use session::Incarnation;
+
+use crate::clusters::ReachedNode;
+use crate::inputs::{Connection, LocalNode, Observation, Settings, Stage};
+use crate::known_cluster::{KnownCluster, is_plausible};
+use crate::member_record::MemberRecord;
+use crate::message::SnapshotVersion;
+use crate::missing_nodes::MissingNodes;
+use crate::peer_statuses::{PeerStatus, PeerStatuses};
+use crate::raft::{LocalVoter, RaftGroup, RaftId, RaftNode};
+use crate::seeds::Seeds;
+use crate::shard_view::ShardView;
+use crate::suspected_members::SuspectedMembers;
+
+pub(crate) struct Knowledge {
+    pub(crate) local: LocalNode,
+    pub(crate) settings: Settings,
+    pub(crate) record: MemberRecord,
+    pub(crate) stage: Stage,
+    pub(crate) observed: Observation,
+    pub(crate) voter: Option<LocalVoter>,
+    pub(crate) seeds: Seeds,
+    pub(crate) missing: MissingNodes,
+    pub(crate) peers: PeerStatuses,
+    pub(crate) suspected: SuspectedMembers,
+    pub(crate) cluster: KnownCluster,
+    pub(crate) shard_view: ShardView,
+}
+
+/// Where a proposal goes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Route {
+    /// To the voter of this node, which leads.
+    OwnVoter,
+    /// To these voters of the group, in turn.
+    Voters(RaftGroup, BTreeMap<RaftId, RaftNode>),
+}
+
+impl Knowledge {
+    pub(crate) fn new(local: LocalNode, settings: Settings, record: MemberRecord) -> Self {
+        Self {
+            seeds: Seeds::new(&local.name, &settings.seeds),
+            local,
+            settings,
+            record,
+            stage: Stage::Serving,
+            observed: Observation::default(),
+            voter: None,
+            missing: MissingNodes::default(),
+            peers: PeerStatuses::default(),
+            suspected: SuspectedMembers::default(),
+            cluster: KnownCluster::default(),
+            shard_view: ShardView::default(),
+        }
+    }
+
+    pub(crate) const fn now(&self) -> Duration {
+        self.observed.now
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stage > Stage::Serving
+    }
+
+    /// True if the shards run as a member.
+    pub(crate) const fn is_member(&self) -> bool {
+        self.shard_view.incarnation().is_some()
+    }
+
+    /// The incarnation under which the known view lists this process.
+    pub(crate) fn listed_incarnation(&self) -> Option<Incarnation> {
+        self.own_entry()?.incarnation
+    }
+
+    /// The same, if the process must not use it. A generation may continue an old view, with an
+    /// incarnation that the process has given up; or a forged one, with a wrong entry.
+    // Rule no-incarnation-reuse (G6).
+    pub(crate) fn retired_incarnation(&self) -> Option<Incarnation> {
+        let own = self.own_entry()?;
+        let is_usable = self.shard_view.is_usable(own, &self.local.address, self.is_stopping());
+        own.incarnation.filter(|_| !is_usable && !Rules::default().off(Rule::IncarnationGivenUp))
+    }
+
+    fn own_entry(&self) -> Option<&Member> {
+        self.cluster.entry_of(&self.local.name, self.local.start)
+    }
+
+    /// True if this process is a member of the known view, and speaks its wire version.
+    pub(crate) fn can_continue_view(&self) -> bool {
+        let versions = WIRE_VERSION_MIN..=WIRE_VERSION;
+        self.listed_incarnation().is_some()
+            && self.retired_incarnation().is_none()
+            && self.cluster.view().is_some_and(|view| versions.contains(&view.protocol))
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.voter.as_ref().and_then(LocalVoter::as_leader).is_some()
+    }
+
+    /// The leader of this node's group, if it is this node or in reach. The local Raft log may name
+    /// a stale one: a voter that has lost its vote hears of no later leader.
+    pub(crate) fn leader(&self) -> Option<&MemberName> {
+        if self.leads() {
+            return Some(&self.local.name);
+        }
+        self.peers.leaders(self.cluster.group()?).next()
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.leader().is_some()
+    }
+
+    /// To the voter that says that it leads, or else to all others. `None` if there are none: a
+    /// founder is the only voter, and leads in a moment.
+    pub(crate) fn route(&self) -> Option<Route> {
+        if self.leads() {
+            return Some(Route::OwnVoter);
+        }
+        let snapshot = self.cluster.snapshot()?;
+        let leads = |voter: &RaftNode| self.peers.get(&voter.name).is_some_and(PeerStatus::leads);
+        let mut voters = snapshot.voters.clone();
+        voters.retain(|_, voter| voter.name != self.local.name);
+        if voters.values().any(leads) {
+            voters.retain(|_, voter| leads(voter));
+        }
+        (!voters.is_empty()).then_some(Route::Voters(snapshot.group, voters))
+    }
+
+    pub(crate) fn is_plausible(&self, version: SnapshotVersion) -> bool {
+        is_plausible(version, self.observed.session_time)
+    }
+
+    /// The connected nodes that send their status. While there is a leader, distant members send
+    /// it rarely; they count unless they are suspected.
+    pub(crate) fn reached_nodes(&self) -> BTreeMap<MemberName, ReachedNode> {
+        let has_leader = self.has_leader();
+        let reached = |(name, connection): (&MemberName, &Connection)| {
+            let peer = self.peers.get(name)?;
+            let entry = self.cluster.entry_of(name, connection.start);
+            let is_trusted = entry.is_some_and(|member| self.suspected.answers(member));
+            let node = ReachedNode {
+                generation: peer.generation(),
+                leads: peer.leads(),
+                has_leader: peer.status.has_leader,
+                is_member: is_trusted && peer.status.is_member,
+            };
+            (!peer.is_silent || has_leader && is_trusted).then(|| (name.clone(), node))
+        };
+        self.observed.connections.iter().filter_map(reached).collect()
+    }
+
+    pub(crate) const fn needs_majority(&self) -> bool {
+        self.settings.needs_majority
+    }
+
+    /// True if the nodes in reach are a majority of this node's last cluster, or else all that are
+    /// expected. False unless the cluster needs a majority.
+    pub(crate) fn has_founding_majority(&self) -> bool {
+        if !self.needs_majority() {
+            return false;
+        }
+        let mut names: BTreeSet<MemberName> = self.reached_nodes().into_keys().collect();
+        names.insert(self.local.name.clone());
+        self.record.is_majority(&names, self.settings.expect)
+    }
+
+    /// The wire version for a new cluster with the nodes in reach.
+    pub(crate) fn founding_version(&self) -> u8 {
+        let mut version = WIRE_VERSION;
+        for name in self.reached_nodes().keys() {
+            if let Some(status) = self.peers.status(name) {
+                version = version.min(status.founding_version);
+            }
+        }
+        version.max(WIRE_VERSION_MIN)
+    }
+}

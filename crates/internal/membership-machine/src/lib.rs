@@ -1,0 +1,105 @@
+//! Decides how a process becomes a member of a cluster, stays one, and leaves.
+//!
+//! [`MembershipMachine`] is a state machine without a clock, randomness, task, lock, socket or file.
+//! The membership task of `replica` drives the machine, and the crate `membership` runs Raft for it.
+//!
+//! # The states of a process
+//!
+//! ```text
+//!            founds a cluster (`founding`), or hears of one
+//!  Searching ──────────────────────────────────► Joining ◄─────────────────┐
+//!      │                                            │ the view lists       │ is removed, or
+//!      │                                            ▼ this process         │ follows another
+//!      │          recovers without a leader, ┌─► Member ───────────────────┘ cluster
+//!      │          or above a smaller cluster └──────┤
+//!      │                                            ▼ `drain`
+//!      │                                         Draining
+//!      │ `leave`                                    │ `leave`, and the sessions are handed over
+//!      └─────────────────────────────────────────► Left
+//! ```
+//!
+//! No field holds the state. A process searches while it has no snapshot, is a member while the view
+//! of its shards lists it, and drains by its [`Stage`].
+//!
+//! # The parts
+//!
+//! ```text
+//!  inputs ─► Knowledge ─► the parts that decide ─► actions
+//!
+//!  seeds               what the seeds have answered    founding          whether to begin a cluster
+//!  peer_statuses       what each peer has said         healing           recover, merge
+//!  suspected_members   who does not answer             joining           join, catch up
+//!  known_cluster       the latest snapshots            admission         the first requests
+//!  shard_view          the view of the shards          departure         drain, leave, exit
+//!  member_record       the members before the start    leader            remove, choose voters
+//!  missing_nodes       who should be a member          outsiders         sessions elsewhere
+//!                                                      restore           sessions in logs
+//!                                                      discovery         whom to connect with
+//!                                                      status_broadcast  what to tell the peers
+//!                                                      progress          what to tell operators
+//!                                                      rest              when ticks may be rare
+//! ```
+//!
+//! Only the machine changes the knowledge. Each part reads the knowledge, and owns its own state.
+
+mod admission;
+mod backups;
+mod clusters;
+mod debounced;
+mod departure;
+mod discovery;
+mod former_members;
+mod healing;
+mod inputs;
+mod joining;
+mod knowledge;
+mod known_cluster;
+mod leader;
+mod machine;
+mod member_record;
+mod message;
+mod missing_nodes;
+mod new_group;
+mod output;
+mod outsiders;
+mod peer_statuses;
+mod progress;
+mod proposals;
+mod raft;
+mod rest;
+mod restore;
+mod restore_progress;
+mod seeds;
+mod shard_view;
+mod status_broadcast;
+mod suspected_members;
+pub mod suspects;
+#[cfg(test)]
+mod tests;
+pub mod voters;
+
+pub use backups::Backups;
+pub use clusters::{LISTEN_MS, RECOVER_AFTER_MS, index_max};
+pub use discovery::Wanted;
+pub use inputs::{
+    Connection, LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage, TICK,
+};
+pub use joining::too_little_memory;
+pub use knowledge::Route;
+pub use machine::MembershipMachine;
+pub use member_record::{LastCluster, MemberRecord};
+pub use message::{
+    ClusterSnapshot, MembershipMessage, NodeStatus, Retired, SnapshotVersion, VoterGroup,
+};
+pub use missing_nodes::ROLLOUT_GRACE;
+pub use new_group::NewGroup;
+pub use output::Action;
+pub use progress::{MemberSettings, Progress};
+pub use proposals::ProposalKind;
+pub use raft::{
+    AccessDenied, LocalVoter, ProposeError, RaftGroup, RaftId, RaftNode, RaftStatus, RequestSender,
+    VoterStatus,
+};
+pub use restore::LogSurroundings;
+pub use restore_progress::RestoreProgress;
+pub use seeds::{Answer, Found, LookupError};

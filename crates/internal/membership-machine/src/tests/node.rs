@@ -1,0 +1,270 @@
+//! One machine whose caller does at once what it is asked, and the snapshots that it may hear.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::persistence::LogReport;
+use protocol::wire::WIRE_VERSION;
+use protocol::{Copies, MembershipCommand, MembershipState, Rules, View};
+use session::Incarnation;
+
+use crate::joining::join;
+use crate::{
+    Action, ClusterSnapshot, Connection, LocalNode, LocalVoter, MemberRecord, MembershipMachine,
+    NodeStatus, Observation, ProposalKind, RaftGroup, RaftId, RaftNode, RaftStatus, Settings,
+    ShardStatus, TICK, VoterStatus,
+};
+
+/// The start number of every process.
+const START: u64 = 7;
+
+/// `cluster.without_majority`
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WithoutMajority {
+    Serve,
+    Refuse,
+}
+
+pub(super) struct Node {
+    pub(super) machine: MembershipMachine,
+    pub(super) shards: ShardStatus,
+    pub(super) log_report: Option<LogReport>,
+    pub(super) is_disk_busy: bool,
+    pub(super) is_name_in_use: bool,
+    /// The actions so far that have no immediate result.
+    pub(super) actions: Vec<Action>,
+    now: Duration,
+    /// The connected nodes, and what each says at every tick.
+    pub(super) peers: BTreeMap<&'static str, Peer>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Peer {
+    pub(super) snapshot: Option<ClusterSnapshot>,
+    pub(super) leads: bool,
+    pub(super) reaches_leader: bool,
+    /// True if it has sessions even when it is not a member.
+    pub(super) keeps_sessions: bool,
+    pub(super) needed: BTreeSet<Incarnation>,
+    pub(super) log_report: Option<LogReport>,
+    /// True while its statuses wait behind a long message.
+    pub(super) is_held_up: bool,
+}
+
+impl Node {
+    /// A node without seeds that expects three nodes.
+    pub(super) fn new(name: &str, without_majority: WithoutMajority) -> Self {
+        Self::with(local(name), settings(without_majority))
+    }
+
+    pub(super) fn with(local: LocalNode, settings: Settings) -> Self {
+        Self {
+            machine: MembershipMachine::new(local, settings, MemberRecord::default()),
+            shards: ShardStatus::default(),
+            log_report: None,
+            is_disk_busy: false,
+            is_name_in_use: false,
+            actions: Vec::new(),
+            now: Duration::ZERO,
+            peers: BTreeMap::new(),
+        }
+    }
+
+    /// A member of the cluster of a, b and c, in which a leads.
+    pub(super) fn member(name: &str, without_majority: WithoutMajority) -> Self {
+        let mut node = Self::new(name, without_majority);
+        let snapshot = cluster(1, &["a", "b", "c"]);
+        for other in ["a", "b", "c"].into_iter().filter(|other| *other != name) {
+            node.peers.insert(other, Peer::of(&snapshot, other == "a"));
+        }
+        node.machine.handle_voter(Some(voter(snapshot.group, name == "a")));
+        node.commit(&snapshot);
+        node.actions.clear();
+        node
+    }
+
+    /// The cluster of this node commits a snapshot, and the peers have it too.
+    pub(super) fn commit(&mut self, snapshot: &ClusterSnapshot) {
+        self.peers.values_mut().for_each(|peer| peer.snapshot = Some(snapshot.clone()));
+        self.hear_peers();
+        self.machine.handle_raft_snapshot(snapshot.clone());
+        self.advance();
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.now += TICK;
+        self.hear_peers();
+        let own = &self.machine.local().name;
+        let members = self.machine.snapshot().into_iter().flat_map(|it| &it.view.members);
+        let away = members.filter(|it| it.name != *own && !self.peers.contains_key(&*it.name.0));
+        let unreachable = away.filter_map(|member| member.incarnation).collect();
+        self.machine.handle_tick(unreachable, None);
+        self.advance();
+    }
+
+    pub(super) fn run_for(&mut self, seconds: u64) {
+        let end = self.now + Duration::from_secs(seconds);
+        while self.now < end {
+            self.tick();
+        }
+    }
+
+    pub(super) fn disconnect(&mut self, name: &str) {
+        self.peers.remove(name);
+        self.machine.handle_disconnected(&name.into());
+    }
+
+    pub(super) fn snapshot(&self) -> &ClusterSnapshot {
+        self.machine.snapshot().unwrap()
+    }
+
+    pub(super) fn incarnation_of(&self, name: &str) -> Incarnation {
+        incarnation(&self.snapshot().view, name).unwrap()
+    }
+
+    pub(super) fn has(&self, is_wanted: impl Fn(&Action) -> bool) -> bool {
+        self.actions.iter().any(is_wanted)
+    }
+
+    /// The latest proposal of that kind.
+    pub(super) fn proposed(&self, wanted: ProposalKind) -> Option<&MembershipCommand> {
+        self.actions.iter().rev().find_map(|action| {
+            let Action::Propose(kind, command) = action else { return None };
+            (*kind == wanted).then_some(command)
+        })
+    }
+
+    fn hear_peers(&mut self) {
+        let connection =
+            Connection { start: START, is_member: true, exchanges_heartbeats: true, memory: None };
+        let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
+        self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });
+        for (name, peer) in self.peers.clone().into_iter().filter(|(_, it)| !it.is_held_up) {
+            let Peer {
+                snapshot, leads, reaches_leader, keeps_sessions, needed, log_report, ..
+            } = peer;
+            let incarnation = snapshot.as_ref().and_then(|it| incarnation(&it.view, name));
+            let seen = snapshot.as_ref().map(ClusterSnapshot::version);
+            let status = NodeStatus {
+                seen,
+                leads,
+                has_founding_majority: true,
+                is_member: incarnation.is_some(),
+                may_hold_sessions: incarnation.is_some() || keeps_sessions,
+                has_leader: leads || reaches_leader,
+                needed,
+                log: log_report,
+                ..NodeStatus::default()
+            };
+            self.machine.handle_status(name.into(), incarnation, status);
+        }
+    }
+
+    fn advance(&mut self) {
+        self.carry_out_actions();
+        self.machine.choose_cluster(|| self.is_name_in_use);
+        self.carry_out_actions();
+        self.machine.handle_log_report(self.log_report.clone());
+        self.machine.advance(&self.shards, None);
+        self.carry_out_actions();
+    }
+
+    pub(super) fn carry_out_actions(&mut self) {
+        while let Some(action) = self.machine.poll_action() {
+            if let Action::FoundGroup(group) = action {
+                let state = group.into_state(None, 0, Observation::default().session_time);
+                let snapshot = snapshot_of(state.view(), &self.machine.local().name.0);
+                self.machine.handle_voter(Some(voter(snapshot.group, true)));
+                self.machine.handle_founded(Some(snapshot));
+            } else if let Action::StartVoter(group) = action {
+                self.machine.handle_voter(Some(voter(group, false)));
+            } else if matches!(action, Action::LogView(_)) && !self.is_disk_busy {
+                self.machine.handle_view_logged();
+            } else {
+                self.actions.push(action);
+            }
+        }
+    }
+}
+
+impl Peer {
+    pub(super) fn of(snapshot: &ClusterSnapshot, leads: bool) -> Self {
+        Self { snapshot: Some(snapshot.clone()), leads, ..Self::default() }
+    }
+}
+
+/// A cluster whose members have caught up. The first one is its only voter.
+pub(crate) fn cluster(generation: u64, names: &[&str]) -> ClusterSnapshot {
+    let mut state = MembershipState::new(16, Rules::default());
+    let begin =
+        MembershipCommand::Begin { generation, copies: Copies::All, protocol: WIRE_VERSION };
+    state.apply(generation, &begin).unwrap();
+    for name in names {
+        apply(&mut state, &join(&local(name)));
+        while let Some(epoch) = state.view().next_layout().map(|layout| layout.epoch) {
+            let incarnation = state.unsynced().next().unwrap();
+            apply(&mut state, &MembershipCommand::Synced { incarnation, epoch });
+        }
+    }
+    snapshot_of(state.view(), names[0])
+}
+
+/// The snapshot after one more command.
+pub(crate) fn after(before: &ClusterSnapshot, command: &MembershipCommand) -> ClusterSnapshot {
+    let mut state = MembershipState::of_view(before.view.clone(), 16, Rules::default());
+    apply(&mut state, command);
+    ClusterSnapshot { view: state.view().clone(), ..before.clone() }
+}
+
+fn apply(state: &mut MembershipState, command: &MembershipCommand) {
+    state.apply(state.view().epoch + 1, command).unwrap();
+}
+
+fn snapshot_of(view: &View, voter: &str) -> ClusterSnapshot {
+    let voters = [(RaftId(1), RaftNode { name: voter.into(), zone: "".into() })].into();
+    let group = RaftGroup { generation: view.generation, founder: RaftId(1) };
+    ClusterSnapshot { group, view: view.clone(), voters, voters_index: 0 }
+}
+
+fn incarnation(view: &View, name: &str) -> Option<Incarnation> {
+    view.members.iter().find(|member| member.name.0 == name)?.incarnation
+}
+
+/// No seeds, and three expected nodes.
+pub(super) fn settings(without_majority: WithoutMajority) -> Settings {
+    Settings {
+        seeds: Vec::new(),
+        expect: 3,
+        voters: 1,
+        voter_replace_after: Duration::from_secs(60),
+        return_within: Duration::from_secs(60),
+        needs_majority: without_majority == WithoutMajority::Refuse,
+        configured: Copies::All,
+        ack_required: false,
+        commit_timeout: Duration::from_secs(5),
+        first_join_timeout: Duration::from_secs(15),
+    }
+}
+
+pub(super) fn local(name: &str) -> LocalNode {
+    let address = format!("{name}:1");
+    LocalNode { name: name.into(), address, zone: "".into(), start: START, has_foreign_log: false }
+}
+
+/// The only voter of the group, or else a node that listens to it.
+fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
+    let raft = RaftStatus {
+        leader: Some(group.founder),
+        is_leader: leads,
+        term: 1,
+        applied: None,
+        quorum_ack_ms: None,
+        is_joint: false,
+        voters: [(group.founder, RaftNode::default())].into(),
+        learners: BTreeMap::new(),
+        caught_up: BTreeSet::new(),
+    };
+    let raft_id = if leads { group.founder } else { RaftId(2) };
+    let status = VoterStatus { raft_id, raft: Some(raft), problem: None, is_replaced: false };
+    LocalVoter { group, status, version: None }
+}
