@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use fastrand::Rng;
 
@@ -43,7 +43,9 @@ impl Machine {
         for (path, bytes) in image {
             let path = root.join(path);
             fs::create_dir_all(path.parent().unwrap_or(root))?;
-            fs::write(path, bytes)?;
+            fs::write(&path, bytes)?;
+            // The real time must not enter the run.
+            File::open(path)?.set_modified(UNIX_EPOCH + self.wall())?;
         }
         disk.record_tree(root)
     }

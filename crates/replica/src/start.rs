@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use membership_machine::LocalNode;
 use parking_lot::Mutex;
 use protocol::{Node, Options, Rules};
-use session::{Incarnation, TokenKeys};
+use session::{Incarnation, Time, TokenKeys};
 use tokio::sync::{mpsc, watch};
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
 
@@ -116,7 +116,7 @@ impl Replica {
             loaded,
         ));
         let fatal = Fatal::new();
-        let has_foreign_log = log.as_ref().is_some_and(OpenLog::is_foreign);
+        let foreign_log_expires = log.as_ref().and_then(|log| log.foreign_log_expires);
         let log = log.map(|log| log.follow(driver.clone(), fatal.clone()));
         let every = config.node().reload_interval;
         let mut tasks = tasks::start(&driver, events, keys.clone(), key_file, every, &fatal);
@@ -126,7 +126,7 @@ impl Replica {
             tasks.spawn(fatal.on_panic(task));
         }
         let membership = received.map(|received| {
-            let local = local_node(&config, host, &name, &driver, has_foreign_log);
+            let local = local_node(&config, host, &name, &driver, foreign_log_expires);
             let (membership, task) = MembershipHandle::new(&driver, local, &config, received);
             tasks.spawn(fatal.on_panic(task));
             membership
@@ -206,7 +206,7 @@ fn local_node(
     host: Option<&str>,
     name: &NodeName,
     driver: &Driver,
-    has_foreign_log: bool,
+    foreign_log_expires: Option<Time>,
 ) -> LocalNode {
     let node = config.node();
     let bound = driver.endpoint.local_addr();
@@ -217,7 +217,7 @@ fn local_node(
         address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start: driver.peers.hello().incarnation.0,
-        has_foreign_log,
+        foreign_log_expires,
     }
 }
 

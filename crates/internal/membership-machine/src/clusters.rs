@@ -1,4 +1,4 @@
-//! Decides when a node founds a cluster, recovers its own, or moves to another one.
+//! Decides when a node recovers its cluster, or moves to another one.
 //!
 //! Sessions merge, so a second cluster is only a partition. Nothing here prevents one. Instead,
 //! every node moves towards the highest generation, and the larger cluster makes sure that it has
@@ -17,10 +17,6 @@ pub const RECOVER_AFTER_MS: u64 = 10_000;
 /// How long a leader connects to the members of a higher cluster before it calls that cluster
 /// smaller, in milliseconds.
 pub(crate) const OUTBID_AFTER_MS: u64 = 3_000;
-
-/// How long a node without seeds listens before it founds a cluster, in milliseconds. The members
-/// of an existing cluster try their seeds every second.
-pub const LISTEN_MS: u64 = 2_000;
 
 /// Log entries that a lost majority may have committed. Their indexes may be incarnations, so a new
 /// generation skips them.
@@ -63,30 +59,6 @@ pub(crate) struct ReachedNode {
     pub(crate) is_member: bool,
 }
 
-/// What the addresses in the seeds have answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SeedAnswers {
-    /// There are no seeds.
-    NoSeeds,
-    /// The seeds list this node, and it reaches the nodes at all other addresses.
-    All,
-    /// It reaches no node, and an address neither answers nor refuses: a firewall may drop UDP.
-    Silent,
-    /// Anything else.
-    Some,
-}
-
-/// The settings that concern founding and recovery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterPolicy {
-    /// Number of nodes that found a cluster at once. After a wait, more than half are enough.
-    pub(crate) expect: usize,
-    /// The wait before founding behind silent seeds, in milliseconds.
-    pub(crate) silent_wait_ms: u64,
-    /// True if a minority must never accept writes. Only a majority of the view then recovers.
-    pub(crate) needs_majority: bool,
-}
-
 /// What a node knows about its cluster and the nodes around it.
 #[derive(Clone, Debug)]
 pub(crate) struct Surroundings<'a> {
@@ -107,9 +79,9 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) other_views: Vec<&'a View>,
     /// How long it has seen a higher generation with a leader, in milliseconds.
     pub(crate) outranked_ms: u64,
-    /// What its seeds have answered.
-    pub(crate) seeds: SeedAnswers,
-    /// With [`ClusterPolicy::needs_majority`]: true if the nodes in reach are known to be one.
+    /// True if a minority must never accept writes. Only a majority of the view then recovers.
+    pub(crate) needs_majority: bool,
+    /// With `needs_majority`: true if the nodes in reach are known to be one.
     pub(crate) has_founding_majority: bool,
 }
 
@@ -118,7 +90,7 @@ pub(crate) struct Surroundings<'a> {
 pub(crate) enum ClusterStep {
     /// Nothing.
     Stay,
-    /// Found a cluster without members, and join it.
+    /// Found a cluster without members, because none of the known one is left.
     Found,
     /// Continue the view in a new generation, with the members in reach.
     Recover,
@@ -129,7 +101,7 @@ pub(crate) enum ClusterStep {
 impl Surroundings<'_> {
     /// The next step of this node.
     #[must_use]
-    pub(crate) fn decide(&self, policy: &ClusterPolicy) -> ClusterStep {
+    pub(crate) fn decide(&self) -> ClusterStep {
         let rules = Rules::default();
         if self.awaits_moved_member() {
             return ClusterStep::Stay;
@@ -142,11 +114,7 @@ impl Surroundings<'_> {
             return ClusterStep::Follow(view.generation);
         }
         if self.view.is_none() {
-            return if self.may_found(policy, rules) {
-                ClusterStep::Found
-            } else {
-                ClusterStep::Stay
-            };
+            return ClusterStep::Stay;
         }
         // Rule larger-cluster-outbids (G5).
         let outbids = self.leads
@@ -159,9 +127,9 @@ impl Surroundings<'_> {
             && !rules.off(Rule::StuckRecovers);
         if !outbids && !recovers {
             ClusterStep::Stay
-        } else if self.is_member && (!policy.needs_majority || self.reaches_majority()) {
+        } else if self.is_member && (!self.needs_majority || self.reaches_majority()) {
             ClusterStep::Recover
-        } else if !self.is_member && self.may_found_again(policy) {
+        } else if !self.is_member && self.may_found_again() {
             ClusterStep::Found
         } else {
             ClusterStep::Stay
@@ -237,35 +205,11 @@ impl Surroundings<'_> {
         2 * (1 + self.companions().count()) > members || self.has_founding_majority
     }
 
-    // Rule lowest-name-founds (G1).
-    fn may_found(&self, policy: &ClusterPolicy, rules: Rules) -> bool {
-        let goes_first = |(name, node): (&MemberName, &ReachedNode)| {
-            node.generation.is_some() || name < self.name
-        };
-        if self.reached.iter().any(goes_first) && !rules.off(Rule::LowestFounds) {
-            return false;
-        }
-        let nodes = 1 + self.reached.len();
-        let is_complete = nodes >= policy.expect;
-        let wait_ms = match self.seeds {
-            SeedAnswers::Silent => policy.silent_wait_ms.max(RECOVER_AFTER_MS),
-            SeedAnswers::All if is_complete => 0,
-            SeedAnswers::NoSeeds | SeedAnswers::Some if is_complete && policy.expect > 1 => 0,
-            SeedAnswers::NoSeeds if is_complete => LISTEN_MS,
-            SeedAnswers::NoSeeds | SeedAnswers::All | SeedAnswers::Some => RECOVER_AFTER_MS,
-        };
-        let are_enough = match policy.needs_majority {
-            true => self.has_founding_majority,
-            false => 2 * nodes > policy.expect,
-        };
-        are_enough && self.stuck_ms >= wait_ms
-    }
-
     /// For a node that knows a cluster, but is not a member and reaches none.
-    fn may_found_again(&self, policy: &ClusterPolicy) -> bool {
+    fn may_found_again(&self) -> bool {
         let leads = |node: &ReachedNode| node.leads;
         // A leader of a lower generation outbids, so a second cluster is not needed.
-        !self.reached.values().any(leads) && (!policy.needs_majority || self.has_founding_majority)
+        !self.reached.values().any(leads) && (!self.needs_majority || self.has_founding_majority)
     }
 }
 
@@ -279,9 +223,6 @@ mod tests {
 
     use super::*;
 
-    const SERVE: ClusterPolicy =
-        ClusterPolicy { expect: 1, silent_wait_ms: 120_000, needs_majority: false };
-    const REFUSE: ClusterPolicy = ClusterPolicy { needs_majority: true, ..SERVE };
     const NEW: ReachedNode =
         ReachedNode { generation: None, leads: false, has_leader: false, is_member: false };
     const MEMBER: ReachedNode = ReachedNode { generation: Some(5), is_member: true, ..NEW };
@@ -306,45 +247,25 @@ mod tests {
             reached: reached.iter().map(|(name, node)| ((*name).into(), *node)).collect(),
             other_views: Vec::new(),
             outranked_ms: 0,
-            seeds: SeedAnswers::Some,
+            needs_majority: false,
             has_founding_majority: false,
         }
     }
 
     /// The first step other than `Stay`, and after how many seconds.
-    fn first_step(node: &Surroundings<'_>, policy: &ClusterPolicy) -> Option<(ClusterStep, u64)> {
+    fn first_step(node: &Surroundings<'_>) -> Option<(ClusterStep, u64)> {
         (0..200).find_map(|seconds| {
             let (stuck_ms, outranked_ms) = (seconds * 1_000, seconds * 1_000);
-            let step = Surroundings { stuck_ms, outranked_ms, ..node.clone() }.decide(policy);
+            let step = Surroundings { stuck_ms, outranked_ms, ..node.clone() }.decide();
             (step != ClusterStep::Stay).then_some((step, seconds))
         })
-    }
-
-    /// Tests rule lowest-name-founds (G1).
-    #[test]
-    fn the_wait_before_founding_depends_on_seeds_and_expect() {
-        let wait = |seeds, expect, reached: &[_]| {
-            let node = Surroundings { seeds, ..node(None, reached) };
-            let (step, seconds) = first_step(&node, &ClusterPolicy { expect, ..SERVE })?;
-            assert_eq!(step, ClusterStep::Found);
-            Some(seconds)
-        };
-        assert_eq!(wait(SeedAnswers::All, 1, &[("c", NEW)]), Some(0));
-        assert_eq!(wait(SeedAnswers::Some, 1, &[("c", NEW)]), Some(10));
-        assert_eq!(wait(SeedAnswers::NoSeeds, 1, &[]), Some(2));
-        assert_eq!(wait(SeedAnswers::Silent, 1, &[]), Some(120));
-        assert_eq!(wait(SeedAnswers::Some, 2, &[("c", NEW)]), Some(0));
-        assert_eq!(wait(SeedAnswers::All, 3, &[("c", NEW)]), Some(10));
-        assert_eq!(wait(SeedAnswers::Silent, 2, &[]), None, "half is not enough");
-        assert_eq!(wait(SeedAnswers::All, 1, &[("a", NEW)]), None, "a founds");
-        assert_eq!(wait(SeedAnswers::All, 1, &[("c", HIGHER)]), None, "c recovers");
     }
 
     /// Tests rule recover-without-leader (G2).
     #[test]
     fn the_first_member_in_reach_recovers() {
         let view = view(5, "abcd");
-        let step = |reached: &[_]| first_step(&node(Some(&view), reached), &SERVE);
+        let step = |reached: &[_]| first_step(&node(Some(&view), reached));
         assert_eq!(step(&[("c", MEMBER)]), Some((ClusterStep::Recover, 10)));
         assert_eq!(step(&[("a", MEMBER)]), None);
         let has_just_recovered = ReachedNode { is_member: true, ..HIGHER };
@@ -352,10 +273,10 @@ mod tests {
         let restarted = ReachedNode { is_member: false, ..MEMBER };
         assert_eq!(step(&[("a", restarted)]), Some((ClusterStep::Recover, 10)));
         let leader = Surroundings { leads: true, ..node(Some(&view), &[("a", MEMBER)]) };
-        assert_eq!(first_step(&leader, &SERVE), Some((ClusterStep::Recover, 10)));
+        assert_eq!(first_step(&leader), Some((ClusterStep::Recover, 10)));
         let removed = |reached| Surroundings { is_member: false, ..node(Some(&view), reached) };
-        assert_eq!(first_step(&removed(&[("c", MEMBER)]), &SERVE), None);
-        assert_eq!(first_step(&removed(&[]), &SERVE), Some((ClusterStep::Found, 10)));
+        assert_eq!(first_step(&removed(&[("c", MEMBER)])), None);
+        assert_eq!(first_step(&removed(&[])), Some((ClusterStep::Found, 10)));
     }
 
     /// Tests rule recover-without-leader (G2).
@@ -363,23 +284,21 @@ mod tests {
     fn a_cut_link_to_the_leader_starts_no_generation() {
         let view = view(5, "abc");
         let member = node(Some(&view), &[("c", ReachedNode { has_leader: true, ..MEMBER })]);
-        assert_eq!(first_step(&member, &SERVE), None);
-        assert_eq!(first_step(&Surroundings { is_member: false, ..member }, &SERVE), None);
+        assert_eq!(first_step(&member), None);
+        assert_eq!(first_step(&Surroundings { is_member: false, ..member }), None);
     }
 
-    /// Tests rules lowest-name-founds (G1), recover-without-leader (G2).
+    /// Tests rule recover-without-leader (G2).
     #[test]
     fn a_minority_that_must_refuse_writes_starts_no_cluster() {
         let view = view(5, "abcd");
-        assert_eq!(first_step(&node(Some(&view), &[("c", MEMBER), ("d", NEW)]), &REFUSE), None);
-        let majority = node(Some(&view), &[("c", MEMBER), ("d", MEMBER)]);
-        assert_eq!(first_step(&majority, &REFUSE), Some((ClusterStep::Recover, 10)));
-        let removed = Surroundings { is_member: false, ..node(Some(&view), &[]) };
-        assert_eq!(first_step(&removed, &REFUSE), None);
-        let restarted = node(None, &[("c", NEW)]);
-        assert_eq!(first_step(&restarted, &REFUSE), None);
-        let enough = Surroundings { has_founding_majority: true, ..restarted };
-        assert_eq!(first_step(&enough, &REFUSE), Some((ClusterStep::Found, 10)));
+        let refusing =
+            |reached| Surroundings { needs_majority: true, ..node(Some(&view), reached) };
+        assert_eq!(first_step(&refusing(&[("c", MEMBER), ("d", NEW)])), None);
+        let majority = refusing(&[("c", MEMBER), ("d", MEMBER)]);
+        assert_eq!(first_step(&majority), Some((ClusterStep::Recover, 10)));
+        let removed = Surroundings { is_member: false, ..refusing(&[]) };
+        assert_eq!(first_step(&removed), None);
     }
 
     /// Tests rules follow-higher-generation (G4), larger-cluster-outbids (G5).
@@ -389,7 +308,7 @@ mod tests {
         let step = |members: &str, reached: &[_]| {
             let other = view(9, members);
             let node = node(Some(&own), reached);
-            first_step(&Surroundings { leads: true, other_views: vec![&other], ..node }, &SERVE)
+            first_step(&Surroundings { leads: true, other_views: vec![&other], ..node })
         };
         let follows = Some((ClusterStep::Follow(9), 0));
         let outbids = Some((ClusterStep::Recover, 3));

@@ -1,25 +1,19 @@
-//! When this node founds a cluster, recovers its own after the loss of its voters, or merges into
-//! another one. The rules are in [`crate::clusters`]; this part measures what they need.
+//! When this node recovers its cluster after the loss of its voters, or merges into another one.
+//! The rules are in [`crate::clusters`]; this part measures what they need, and makes the new group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::clusters::{ClusterPolicy, ClusterStep, RECOVER_AFTER_MS, SeedAnswers, Surroundings};
-use protocol::persistence::Unrestored;
 use protocol::{Member, MemberName, View};
 
+use crate::clusters::{ClusterStep, Surroundings};
 use crate::inputs::{Stage, TICK, millis};
-use crate::knowledge::Knowledge;
+use crate::knowledge::{Knowledge, speaks_version_of};
 use crate::new_group::{NewGroup, Origin};
-use crate::seeds::FoundingObstacle;
 
 /// After a founding for which not all seeds answered, another cluster may hold the sessions of
 /// visitors. They get "unavailable" for this time, and are not signed out.
 const BLIND_FOUNDING_DOUBT: Duration = Duration::from_secs(30);
-
-/// Nodes that start together wait this long for the first answer of each seed, in milliseconds. A
-/// refusal takes a few round trips.
-const FIRST_ANSWER_WAIT_MS: u64 = 1_000;
 
 /// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
 #[derive(Default)]
@@ -29,36 +23,11 @@ pub(crate) struct Healing {
     /// Time with a leader of a higher generation in reach.
     outranked_ms: u64,
     founded_blindly: Option<Duration>,
-    obstacle: Option<FoundingObstacle>,
 }
 
 impl Healing {
     pub(crate) const fn stuck_ms(&self) -> u64 {
         self.stuck_ms
-    }
-
-    pub(crate) const fn obstacle(&self) -> Option<&FoundingObstacle> {
-        self.obstacle.as_ref()
-    }
-
-    /// Notes what keeps this node from founding. The usual wait begins when the obstacle ends, so that
-    /// the seeds have time to answer.
-    // Rule no-blind-founding (G11).
-    pub(crate) fn review_seeds(&mut self, known: &Knowledge, has_sessions: bool) {
-        self.obstacle = None;
-        if known.cluster.view().is_none() {
-            let reached: BTreeSet<MemberName> = known.reached_nodes().into_keys().collect();
-            self.obstacle = known.seeds.founding_obstacle(&reached, has_sessions);
-            if known.seeds.have_wrong_port(&known.local.address) {
-                self.obstacle = Some(FoundingObstacle::WrongPort);
-            }
-            if known.local.has_foreign_log && !do_peers_confirm_keys(known, &reached) {
-                self.obstacle.get_or_insert(FoundingObstacle::ForeignLog);
-            }
-        }
-        if self.obstacle.is_some() {
-            self.stuck_ms = 0;
-        }
     }
 
     pub(crate) fn has_founded_blindly(&self, now: Duration) -> bool {
@@ -96,36 +65,24 @@ impl Healing {
         if !known.leads() && known.has_leader() {
             self.stuck_ms = 0;
         }
-        let policy = ClusterPolicy {
-            expect: known.settings.expect,
-            silent_wait_ms: millis(known.settings.return_within),
-            needs_majority: known.needs_majority(),
-        };
         let has_nothing_to_hand_over =
             known.stage == Stage::Leaving && !known.shard_view.has_been_member();
-        let step = self.surroundings(known, blocked_ms).decide(&policy);
+        let step = self.surroundings(known, blocked_ms).decide();
         // If the others refuse this process for its name, it would only serve beside them.
         let refrains = match step {
             ClusterStep::Stay | ClusterStep::Follow(_) => false,
             ClusterStep::Recover => is_name_in_use(),
-            ClusterStep::Found => {
-                is_name_in_use()
-                    || self.obstacle.is_some()
-                    || self.stuck_ms < FIRST_ANSWER_WAIT_MS && known.seeds.has_open_question()
-                    || has_nothing_to_hand_over
-            }
+            ClusterStep::Found => is_name_in_use() || has_nothing_to_hand_over,
         };
         if refrains { ClusterStep::Stay } else { step }
     }
 
-    /// A cluster without members.
-    // Rule lowest-name-founds (G1).
-    pub(crate) fn found(&mut self, known: &Knowledge) -> NewGroup {
+    /// A cluster without members. `has_timed_out` is false if all of `cluster.expect` are there before
+    /// each address has been asked for its name.
+    pub(crate) fn found(&mut self, known: &Knowledge, has_timed_out: bool) -> NewGroup {
         let reached: BTreeSet<MemberName> = known.reached_nodes().into_keys().collect();
-        // All of `expect` may be there before each address has been asked for its name.
-        let has_timed_out = self.stuck_ms >= RECOVER_AFTER_MS;
-        let answers = known.seeds.answers(&reached);
-        if has_timed_out && matches!(answers, SeedAnswers::Silent | SeedAnswers::Some) {
+        let has_seen_all = known.settings.seeds.is_empty() || known.seeds.are_all_reached(&reached);
+        if has_timed_out && !has_seen_all {
             self.founded_blindly = Some(known.now());
         }
         tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
@@ -153,43 +110,29 @@ impl Healing {
 
     fn surroundings<'a>(&self, known: &'a Knowledge, blocked_ms: u64) -> Surroundings<'a> {
         let reached = known.reached_nodes();
-        // Another node may remember a later list of members than this one.
-        let agrees = |name| known.peers.status(name).is_none_or(|it| it.has_founding_majority);
         let is_back = |it: &Member| it.name == known.local.name || reached.contains_key(&it.name);
         // `expect` may be less than half of the view. Without records, a majority of its names is
         // not enough either: the restarted ones have forgotten any later view.
         let needs_every_member = known.record.size().is_none() && known.can_continue_view();
+        let mut other_views: Vec<&View> = known.cluster.other_views().collect();
+        if known.is_member() {
+            // A member that followed such a view could not join, and would stop serving.
+            other_views.retain(|view| speaks_version_of(view));
+        }
         Surroundings {
             name: &known.local.name,
             view: known.cluster.view(),
             is_member: known.can_continue_view(),
             leads: known.leads(),
             stuck_ms: self.stuck_ms.max(blocked_ms),
-            other_views: known.cluster.other_views().collect(),
+            other_views,
             outranked_ms: self.outranked_ms,
-            seeds: known.seeds.answers(&reached.keys().cloned().collect()),
-            has_founding_majority: known.has_founding_majority()
-                && (!needs_every_member || known.cluster.members().iter().all(is_back))
-                && reached.keys().all(agrees),
+            needs_majority: known.needs_majority(),
+            has_founding_majority: known.is_majority_agreed()
+                && (!needs_every_member || known.cluster.members().iter().all(is_back)),
             reached,
         }
     }
-}
-
-/// True if the keys of this node are no slip: a peer has read sessions with them, or at least half
-/// of the nodes have no log with other keys. The log of this node is then the odd one.
-fn do_peers_confirm_keys(known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
-    let mut written_logs = 0;
-    for peer in reached {
-        let log = known.peers.log_report(peer);
-        if known.peers.status(peer).is_some_and(|status| status.may_hold_sessions)
-            || log.is_some_and(|log| log.unrestored > Unrestored::Nothing)
-        {
-            return true;
-        }
-        written_logs += usize::from(log.is_some_and(|log| log.is_written));
-    }
-    2 * written_logs > reached.len()
 }
 
 /// True if this node or a peer knows a snapshot above this node's Raft log: one of a generation that

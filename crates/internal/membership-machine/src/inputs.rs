@@ -21,8 +21,8 @@ pub struct LocalNode {
     pub zone: Zone,
     /// Random number of this start of the process.
     pub start: u64,
-    /// True if it has started with a log that its keys do not open.
-    pub has_foreign_log: bool,
+    /// If its keys do not open its log: when that log is older than `persistence.max_age`.
+    pub foreign_log_expires: Option<Time>,
 }
 
 /// The part of the configuration that concerns membership.

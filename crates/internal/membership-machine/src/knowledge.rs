@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
-use protocol::{Member, MemberName, Rule, Rules};
+use protocol::{Member, MemberName, Rule, Rules, View};
 use session::Incarnation;
 
 use crate::clusters::ReachedNode;
@@ -95,10 +95,9 @@ impl Knowledge {
 
     /// True if this process is a member of the known view, and speaks its wire version.
     pub(crate) fn can_continue_view(&self) -> bool {
-        let versions = WIRE_VERSION_MIN..=WIRE_VERSION;
         self.listed_incarnation().is_some()
             && self.retired_incarnation().is_none()
-            && self.cluster.view().is_some_and(|view| versions.contains(&view.protocol))
+            && self.cluster.view().is_some_and(speaks_version_of)
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -172,6 +171,24 @@ impl Knowledge {
         self.record.is_majority(&names, self.settings.expect)
     }
 
+    /// True if every node in reach says the same: one may remember a later list of members.
+    pub(crate) fn is_majority_agreed(&self) -> bool {
+        if !self.has_founding_majority() {
+            return false;
+        }
+        for name in self.reached_nodes().keys() {
+            if self.peers.status(name).is_some_and(|status| !status.has_founding_majority) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// True while the log of this node has another key, and may have sessions that have not expired.
+    pub(crate) fn has_foreign_log(&self) -> bool {
+        self.local.foreign_log_expires.is_some_and(|expires| self.observed.session_time < expires)
+    }
+
     /// The wire version for a new cluster with the nodes in reach.
     pub(crate) fn founding_version(&self) -> u8 {
         let mut version = WIRE_VERSION;
@@ -182,4 +199,9 @@ impl Knowledge {
         }
         version.max(WIRE_VERSION_MIN)
     }
+}
+
+/// True if this release can be a member of that view.
+pub(crate) fn speaks_version_of(view: &View) -> bool {
+    (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&view.protocol)
 }

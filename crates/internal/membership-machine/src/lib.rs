@@ -49,6 +49,7 @@ mod debounced;
 mod departure;
 mod discovery;
 mod former_members;
+mod founding;
 mod healing;
 mod inputs;
 mod joining;
@@ -79,8 +80,9 @@ mod tests;
 pub mod voters;
 
 pub use backups::Backups;
-pub use clusters::{LISTEN_MS, RECOVER_AFTER_MS, index_max};
+pub use clusters::{RECOVER_AFTER_MS, index_max};
 pub use discovery::Wanted;
+pub use founding::LISTEN_MS;
 pub use inputs::{
     Connection, LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage, TICK,
 };

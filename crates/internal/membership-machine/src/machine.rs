@@ -13,6 +13,7 @@ use crate::clusters::{ClusterStep, RECOVER_AFTER_MS};
 use crate::departure::{Departure, has_nothing_to_leave};
 use crate::discovery::Discovery;
 use crate::former_members::FormerMembers;
+use crate::founding::Founding;
 use crate::healing::Healing;
 use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage};
 use crate::joining::Joining;
@@ -50,6 +51,7 @@ use crate::status_broadcast::StatusBroadcast;
 pub struct MembershipMachine {
     known: Knowledge,
     output: Output,
+    founding: Founding,
     healing: Healing,
     former_members: FormerMembers,
     joining: Joining,
@@ -71,6 +73,7 @@ impl MembershipMachine {
         Self {
             known: Knowledge::new(local, settings, record),
             output: Output::default(),
+            founding: Founding::default(),
             healing: Healing::default(),
             former_members: FormerMembers::default(),
             joining: Joining::default(),
@@ -168,6 +171,7 @@ impl MembershipMachine {
             self.output.push(Action::Disconnect(peer));
         }
         self.leader.handle_tick(known, expired_absent, &mut self.output);
+        self.founding.handle_tick();
         self.healing.handle_tick(known);
         if let Some(view) = known.cluster.view() {
             known.missing.handle_tick(&known.seeds, view, known.observed.now);
@@ -334,9 +338,14 @@ impl MembershipMachine {
     /// process, because another one has its name.
     pub fn choose_cluster(&mut self, is_name_in_use: impl Fn() -> bool) {
         let known = &self.known;
-        let has_sessions = self.restore.report().is_some_and(|log| log.sessions > 0);
-        self.healing.review_seeds(known, has_sessions);
-        match self.healing.decide(known, self.leader.blocked_ms(known), is_name_in_use) {
+        let mut step = self.healing.decide(known, self.leader.blocked_ms(known), &is_name_in_use);
+        if step == ClusterStep::Stay && known.cluster.view().is_none() {
+            let has_sessions = self.restore.report().is_some_and(|log| log.sessions > 0);
+            if self.founding.review(known, has_sessions, is_name_in_use()) {
+                step = ClusterStep::Found;
+            }
+        }
+        match step {
             ClusterStep::Stay => self.stay(),
             ClusterStep::Follow(generation) => self.follow(generation),
             ClusterStep::Found => {
@@ -397,7 +406,7 @@ impl MembershipMachine {
         self.progress.report(
             &self.known,
             &self.joining,
-            self.healing.obstacle(),
+            self.founding.obstacle(),
             &self.restore,
             certificate_problem,
         )
@@ -462,7 +471,7 @@ impl MembershipMachine {
     }
 
     fn found(&mut self) {
-        let group = self.healing.found(&self.known);
+        let group = self.healing.found(&self.known, self.founding.has_timed_out());
         self.leader.handle_founding(&self.known);
         self.output.push(Action::FoundGroup(Box::new(group)));
     }

@@ -101,7 +101,7 @@ impl MissingNodes {
 
     pub(crate) fn handle_tick(&mut self, seeds: &Seeds, view: &View, now: Duration) {
         let answers = seeds.addresses();
-        if !seeds.has_failed_lookup() {
+        if seeds.failed_lookups().is_empty() {
             self.seen_at.retain(|address, _| answers.contains_key(address));
         }
         let mut unanswered = BTreeMap::new();

@@ -8,6 +8,7 @@ use protocol::{Copies, MemberName};
 
 use crate::backups::Backups;
 use crate::debounced::Debounced;
+use crate::founding::Obstacle;
 use crate::inputs::Stage;
 use crate::joining::Joining;
 use crate::knowledge::Knowledge;
@@ -15,7 +16,7 @@ use crate::message::ClusterSnapshot;
 use crate::missing_nodes::ROLLOUT_GRACE;
 use crate::restore::Restore;
 use crate::restore_progress::RestoreProgress;
-use crate::seeds::{FoundingObstacle, joined};
+use crate::seeds::joined;
 
 /// The membership of this node, for its health and its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,7 +75,7 @@ impl ProgressReporter {
         &mut self,
         known: &Knowledge,
         joining: &Joining,
-        obstacle: Option<&FoundingObstacle>,
+        obstacle: Option<&Obstacle>,
         restore: &Restore,
         certificate_problem: impl Fn() -> Option<String>,
     ) -> Progress {
@@ -182,11 +183,7 @@ fn stuck(known: &Knowledge) -> Option<String> {
     stuck_membership(&voters, &silent, known.needs_majority())
 }
 
-fn waits_for(
-    known: &Knowledge,
-    joining: &Joining,
-    obstacle: Option<&FoundingObstacle>,
-) -> Option<String> {
+fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) -> Option<String> {
     if known.is_member() || known.stage == Stage::Leaving {
         return None;
     }
@@ -198,23 +195,30 @@ fn waits_for(
         return Some(format!("waiting for the voters to accept this node{why}"));
     }
     let missing = known.seeds.missing().map(|it| format!(" ({it})")).unwrap_or_default();
-    let reached = known.reached_nodes();
-    let answered = 1 + reached.len();
+    let answered = 1 + known.reached_nodes().len();
     let expect = known.settings.expect;
-    Some(if reached.values().any(|node| node.generation.is_some()) {
-        let remedy = if known.needs_majority() { RECOVER_BY_HAND } else { "" };
-        format!("waiting for the cluster to elect a leader{missing}{remedy}")
-    } else if let Some(obstacle) = obstacle {
-        format!("looking for a cluster, and founding none: {obstacle}{missing}")
-    } else if known.needs_majority() && !known.has_founding_majority() {
-        format!(
+    Some(match obstacle {
+        Some(Obstacle::ClusterInReach) => {
+            let remedy = if known.needs_majority() { RECOVER_BY_HAND } else { "" };
+            format!("waiting for the cluster to elect a leader{missing}{remedy}")
+        }
+        Some(Obstacle::Evidence(evidence)) => {
+            format!("looking for a cluster, and founding none: {evidence}{missing}")
+        }
+        Some(Obstacle::NoMajority) => format!(
             "waiting for nodes: {answered} are up, which is not known to be a \
              majority{missing}{RECOVER_BY_HAND}"
-        )
-    } else if answered < expect {
-        format!("waiting for nodes: {answered} of {expect} are up{missing}")
-    } else {
-        format!("looking for a cluster before founding one{missing}")
+        ),
+        Some(Obstacle::TooFewNodes) => format!(
+            "waiting for nodes: {answered} of {expect} are up{missing}; start more nodes, or lower \
+             cluster.expect"
+        ),
+        Some(Obstacle::Silence) => format!(
+            "looking for a cluster before founding one, for up to cluster.return_within{missing}"
+        ),
+        Some(Obstacle::Stopping | Obstacle::Searching | Obstacle::LowerName) | None => {
+            format!("looking for a cluster before founding one{missing}")
+        }
     })
 }
 

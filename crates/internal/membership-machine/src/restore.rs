@@ -74,8 +74,7 @@ impl Restore {
     pub(crate) fn recovery_refusal(&self, known: &Knowledge) -> Option<String> {
         // Only an operator can get a minority going, and its sessions stay set aside.
         let needs_operator = known.needs_majority() && !known.has_leader();
-        let is_starting = !known.is_member() && known.now() < known.settings.return_within;
-        let waits = self.progress.waits_until.is_some() || is_starting;
+        let waits = self.progress.waits_until.is_some();
         (waits && !self.progress.missing.is_empty() && !needs_operator)
             .then(|| self.progress.refusal())
     }

@@ -1,12 +1,9 @@
 //! What the addresses behind the seeds have answered, and what an operator must do about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::SocketAddr;
 
 use protocol::MemberName;
-
-use crate::clusters::SeedAnswers;
 
 /// What was last found at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,61 +27,6 @@ pub struct LookupError {
     pub message: String,
     /// True if the name server has answered that there is none, false if the lookup has failed.
     pub is_definite: bool,
-}
-
-/// Why a cluster may run although this node reaches none.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum FoundingObstacle {
-    /// A process at a seed has other credentials, or refuses this node.
-    Refused,
-    /// A process at a seed has the name of this node.
-    SameName,
-    /// This node answers at a seed, but there is no link with it.
-    NoLink(MemberName),
-    Unresolved,
-    /// The DNS name that lists this node lists others too, and at least half of all are silent.
-    Silent,
-    /// The seeds list the machine of this node and others, and all their ports are closed.
-    WrongPort,
-    /// The log of this node has another key, and the nodes in reach do not confirm its present one.
-    ForeignLog,
-}
-
-impl fmt::Display for FoundingObstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused => f.write_str(
-                "another cluster runs at its seeds. Deploy the earlier cluster.secret and \
-                 cluster.name, or the earlier certificates. To replace a secret, deploy \
-                 \"old,new\", then \"new,old\", then \"new\"; or stop all old nodes, which signs \
-                 everybody out",
-            ),
-            Self::SameName => f.write_str("a node with the same name may have the sessions"),
-            Self::ForeignLog => f.write_str(
-                "its session log in persistence.dir has another key, or a damaged header. Deploy \
-                 the earlier cluster.secret, cluster.name and session.token_keys. To sign \
-                 everybody out instead, run `replica-node members recover --yes`, or delete \
-                 sessions.log and restart this node",
-            ),
-            Self::NoLink(name) => write!(
-                f,
-                "{name} runs, and has no link with this node yet. If that lasts, see the log of \
-                 {name}, and compare cluster.secret, cluster.members and the releases"
-            ),
-            Self::Unresolved => f.write_str(
-                "a cluster may run behind seeds that do not resolve. Repair DNS; the name must \
-                 also list nodes that are not ready",
-            ),
-            Self::WrongPort => f.write_str(
-                "cluster.seeds lists this machine with another port than this node has, and all \
-                 seeds are closed. Correct the port in cluster.seeds or node.listen",
-            ),
-            Self::Silent => f.write_str(
-                "DNS lists nodes that do not answer. If they are gone, remove their \
-                 records, or run `replica-node members recover --yes`",
-            ),
-        }
-    }
 }
 
 /// The results of the search so far.
@@ -149,8 +91,7 @@ impl Seeds {
     /// The addresses that the seeds resolve to, each with its answer.
     pub(crate) fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
         let addresses = self.listed.iter().filter_map(|seed| self.found.resolved.get(seed));
-        let answer = |address| self.found.answers.get(address).unwrap_or(&Answer::Silent);
-        addresses.flatten().map(|address| (*address, answer(address))).collect()
+        addresses.flatten().map(|address| (*address, self.answer_at(address))).collect()
     }
 
     fn unresolved(&self) -> Vec<&String> {
@@ -159,10 +100,15 @@ impl Seeds {
         self.listed.iter().filter(is_unresolved).collect()
     }
 
-    /// True if a lookup has failed or is pending, so that the seeds may list further addresses.
-    pub(crate) fn has_failed_lookup(&self) -> bool {
-        let errors = &self.found.lookup_errors;
-        self.unresolved().iter().any(|seed| errors.get(*seed).is_none_or(|it| !it.is_definite))
+    /// The seeds whose lookup has failed or is pending, so that they may list further addresses.
+    pub(crate) fn failed_lookups(&self) -> Vec<&String> {
+        let mut seeds = self.unresolved();
+        seeds.retain(|seed| self.found.lookup_errors.get(*seed).is_none_or(|it| !it.is_definite));
+        seeds
+    }
+
+    pub(crate) fn have_all_lookups_failed(&self) -> bool {
+        !self.listed.is_empty() && self.failed_lookups().len() == self.listed.len()
     }
 
     /// True if an address has yet to answer its first question.
@@ -174,45 +120,6 @@ impl Seeds {
     pub(crate) fn has_answer(&self, target: &str, answer: &Answer) -> bool {
         let mut addresses = self.found.resolved.get(target).into_iter().flatten();
         addresses.any(|address| self.found.answers.get(address) == Some(answer))
-    }
-
-    /// Why this node must not found a cluster. `has_sessions` is true if its log has sessions: then
-    /// its secret is the one that they were written with, and its cluster would not be empty.
-    // Rule no-blind-founding (G11).
-    pub(crate) fn founding_obstacle(
-        &self,
-        reached: &BTreeSet<MemberName>,
-        has_sessions: bool,
-    ) -> Option<FoundingObstacle> {
-        let addresses = self.addresses();
-        let mut strangers = Vec::new();
-        for answer in addresses.values() {
-            match answer {
-                Answer::Refused(_) => strangers.push(FoundingObstacle::Refused),
-                Answer::SameName => strangers.push(FoundingObstacle::SameName),
-                Answer::Node(name) if *name != self.own && !reached.contains(name) => {
-                    strangers.push(FoundingObstacle::NoLink(name.clone()));
-                }
-                Answer::Node(_) | Answer::Silent | Answer::Closed => {}
-            }
-        }
-        // One node with a wrong secret must not keep the others from restoring their sessions.
-        let tolerated = if has_sessions { reached.len() } else { 0 };
-        if strangers.len() > tolerated {
-            return strangers.pop();
-        }
-        let is_alone = reached.is_empty();
-        if addresses.is_empty() && !self.listed.is_empty() || is_alone && self.has_failed_lookup() {
-            return Some(FoundingObstacle::Unresolved);
-        }
-        let silent =
-            self.listed.iter().map(|seed| self.count_silent_peers(seed)).max().unwrap_or(0);
-        // Half is not enough: a rollout may start as many new nodes as there are old ones.
-        let is_majority = 1 + reached.len() > silent;
-        if !is_majority && !has_sessions {
-            return Some(FoundingObstacle::Silent);
-        }
-        None
     }
 
     /// True if all seeds are closed, and list several machines, this one with another port than
@@ -235,43 +142,54 @@ impl Seeds {
         lists_this_machine && lists_other_machine
     }
 
-    /// If this name has the address of this node: the addresses of that family that have not
-    /// answered. Such a name follows the nodes that run, while a list may name machines that are off.
-    fn count_silent_peers(&self, seed: &String) -> usize {
-        let Some(addresses) = self.found.resolved.get(seed) else { return 0 };
-        let answers = &self.found.answers;
-        let own = Answer::Node(self.own.clone());
-        let Some(own) = addresses.iter().find(|it| answers.get(it) == Some(&own)) else {
-            return 0;
-        };
-        let family = addresses.iter().filter(|it| it.is_ipv4() == own.is_ipv4());
-        family.filter(|address| matches!(answers.get(address), None | Some(Answer::Silent))).count()
+    /// How many nodes may run where this node hears nothing: one at each address that neither answers
+    /// nor refuses, and one behind each failed lookup.
+    pub(crate) fn count_silent(&self) -> usize {
+        let mut silent = BTreeSet::new();
+        for seed in &self.listed {
+            let Some(addresses) = self.found.resolved.get(seed) else { continue };
+            // A name may list each node in both families, and a firewall may drop one family.
+            let answering =
+                addresses.iter().find(|it| matches!(self.answer_at(it), Answer::Node(_)));
+            for address in addresses {
+                let is_other_family = answering.is_some_and(|it| it.is_ipv4() != address.is_ipv4());
+                if *self.answer_at(address) == Answer::Silent && !is_other_family {
+                    silent.insert(address);
+                }
+            }
+        }
+        silent.len() + self.failed_lookups().len()
     }
 
-    /// What the seeds have answered, if this node has the status of the nodes in `reached`.
-    pub(crate) fn answers(&self, reached: &BTreeSet<MemberName>) -> SeedAnswers {
-        if self.listed.is_empty() {
-            return SeedAnswers::NoSeeds;
-        }
+    fn answer_at(&self, address: &SocketAddr) -> &Answer {
+        self.found.answers.get(address).unwrap_or(&Answer::Silent)
+    }
+
+    /// True if the seeds list this node, and the nodes at all their other addresses are in `reached`.
+    pub(crate) fn are_all_reached(&self, reached: &BTreeSet<MemberName>) -> bool {
         let addresses = self.addresses();
-        let own = Answer::Node(self.own.clone());
-        let is_reached =
-            |answer: &&Answer| matches!(answer, Answer::Node(name) if reached.contains(name));
-        // A name such as `localhost` has an address of each family, and a node may serve only one.
-        let is_complete = |is_v4: bool| {
-            let family = addresses.iter().filter(|(address, _)| address.is_ipv4() == is_v4);
-            let answers: Vec<&Answer> = family.map(|(_, answer)| *answer).collect();
-            answers.contains(&&own) && answers.iter().all(|it| **it == own || is_reached(it))
-        };
         let is_pending = addresses.values().any(|answer| **answer == Answer::Silent);
-        if (is_complete(true) || is_complete(false)) && !is_pending && self.unresolved().is_empty()
-        {
-            SeedAnswers::All
-        } else if reached.is_empty() && is_pending {
-            SeedAnswers::Silent
-        } else {
-            SeedAnswers::Some
+        if is_pending || !self.unresolved().is_empty() {
+            return false;
         }
+        // A name such as `localhost` has an address of each family, and a node may serve only one.
+        for is_v4 in [true, false] {
+            let mut lists_this_node = false;
+            let mut has_gap = false;
+            for (_, answer) in addresses.iter().filter(|(it, _)| it.is_ipv4() == is_v4) {
+                match answer {
+                    Answer::Node(name) if *name == self.own => lists_this_node = true,
+                    Answer::Node(name) => has_gap |= !reached.contains(name),
+                    Answer::Silent | Answer::Closed | Answer::Refused(_) | Answer::SameName => {
+                        has_gap = true;
+                    }
+                }
+            }
+            if lists_this_node && !has_gap {
+                return true;
+            }
+        }
+        false
     }
 
     /// Names the seeds at which no node of this cluster answers, with causes and remedies.
@@ -347,61 +265,6 @@ mod tests {
         }
     }
 
-    /// Tests rule lowest-name-founds (G1).
-    #[test]
-    fn only_an_address_that_neither_answers_nor_refuses_is_silent() {
-        let answers = |other: Answer, reached: &[&str]| {
-            let seeds = seeds(&[("192.0.2.1:7", node("a")), ("192.0.2.2:7", other)]);
-            seeds.answers(&reached.iter().map(|name| (*name).into()).collect())
-        };
-        assert_eq!(answers(node("b"), &["b"]), SeedAnswers::All);
-        assert_eq!(answers(node("b"), &[]), SeedAnswers::Some, "b may be in a cluster");
-        assert_eq!(answers(Answer::SameName, &[]), SeedAnswers::Some);
-        assert_eq!(answers(node("a"), &[]), SeedAnswers::All, "another address of this process");
-        assert_eq!(answers(Answer::Closed, &[]), SeedAnswers::Some);
-        assert_eq!(answers(Answer::Silent, &[]), SeedAnswers::Silent);
-        assert_eq!(answers(Answer::Silent, &["c"]), SeedAnswers::Some);
-        let unlisted = seeds(&[("192.0.2.2:7", node("b"))]);
-        assert_eq!(unlisted.answers(&["b".into()].into()), SeedAnswers::Some);
-        let alone = seeds(&[("192.0.2.1:7", node("a")), ("[2001:db8::1]:7", Answer::Closed)]);
-        assert_eq!((alone.answers(&[].into()), alone.missing()), (SeedAnswers::All, None));
-    }
-
-    /// Tests rule no-blind-founding (G11).
-    #[test]
-    fn a_seed_that_runs_or_may_run_is_an_obstacle_to_founding() {
-        let obstacle = |other: Answer, reached: &[&str], has_sessions| {
-            let seeds = seeds(&[("192.0.2.1:7", node("a")), ("192.0.2.2:7", other)]);
-            seeds.founding_obstacle(&reached.iter().map(|it| (*it).into()).collect(), has_sessions)
-        };
-        let refused = || Answer::Refused(String::new());
-        assert_eq!(obstacle(refused(), &["c", "d"], false), Some(FoundingObstacle::Refused));
-        assert_eq!(obstacle(refused(), &[], true), Some(FoundingObstacle::Refused));
-        assert_eq!(obstacle(refused(), &["c"], true), None, "two of three restore their logs");
-        assert_eq!(obstacle(node("b"), &[], false), Some(FoundingObstacle::NoLink("b".into())));
-        assert_eq!(obstacle(node("b"), &["b"], false), None);
-        assert_eq!(obstacle(Answer::Silent, &[], false), Some(FoundingObstacle::Silent));
-        assert_eq!(obstacle(Answer::Closed, &[], false), None);
-        assert_eq!(obstacle(Answer::SameName, &[], true), Some(FoundingObstacle::SameName));
-    }
-
-    /// Tests rule no-blind-founding (G11).
-    #[test]
-    fn a_name_without_an_address_is_no_obstacle_only_beside_a_seed_that_resolves() {
-        let obstacle = |mut seeds: Seeds, is_definite| {
-            let other: String = "other:7".parse().unwrap();
-            seeds.listed.push(other.clone());
-            seeds
-                .found
-                .record_lookup(other, Err(LookupError { message: String::new(), is_definite }));
-            seeds.founding_obstacle(&[].into(), false)
-        };
-        let own = [("192.0.2.1:7", node("a"))];
-        assert_eq!(obstacle(seeds(&own), true), None, "the other container has not started");
-        assert_eq!(obstacle(seeds(&own), false), Some(FoundingObstacle::Unresolved));
-        assert_eq!(obstacle(seeds(&[]), true), Some(FoundingObstacle::Unresolved));
-    }
-
     /// Tests rule no-blind-founding (G11).
     #[test]
     fn closed_seeds_that_list_this_machine_among_others_have_a_wrong_port() {
@@ -421,6 +284,8 @@ mod tests {
         let expected = "another secret; no answer from 192.0.2.2:7: start these nodes, or open UDP \
                         port 7 between the machines, with an MTU of at least 1280";
         assert_eq!(missing.unwrap(), expected);
+        let alone = seeds(&[("192.0.2.1:7", node("a")), ("[2001:db8::1]:7", Answer::Closed)]);
+        assert_eq!(alone.missing(), None, "this node serves only one family");
         assert_eq!(seeds(&[]).missing().unwrap(), "cannot resolve app:7: check cluster.seeds");
         let mut unknown = seeds(&[]);
         let error = LookupError { message: "no such name".to_owned(), is_definite: true };

@@ -1,7 +1,9 @@
 //! What `/health`, `status`, the metrics and `drain` say when sessions are in danger.
 
+use std::fs::File;
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 use test_support::client::Client;
@@ -139,6 +141,19 @@ fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
     let http = wait_until_ready(&new);
     assert!(page(http, "/health").starts_with("ok, but the sessions on disk are not restored"));
     assert_ne!(log(), old_log);
+}
+
+/// Tests rule no-blind-founding (G11).
+#[test]
+fn an_expired_log_with_another_key_holds_no_node_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_udp_ports(1).unwrap()[0];
+    let mut command = node(&new_secret(), &[address], address);
+    command.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", dir.path());
+    drop(start(&mut command));
+    let log = File::options().write(true).open(dir.path().join("n1/sessions.log")).unwrap();
+    log.set_modified(SystemTime::now() - Duration::from_secs(2 * 3_600)).unwrap();
+    start(command.env("REPLICA__CLUSTER__SECRET", new_secret()));
 }
 
 #[test]

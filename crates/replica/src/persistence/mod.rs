@@ -141,6 +141,8 @@ impl LogSettings {
 /// A log that is loaded, and names this process as its writer.
 pub(crate) struct OpenLog {
     pub(crate) control: Arc<LogControl>,
+    /// If the log has another key: when it is older than `persistence.max_age`.
+    pub(crate) foreign_log_expires: Option<Time>,
     writer: Writer,
 }
 
@@ -157,6 +159,12 @@ impl OpenLog {
             Ok(disk) => (disk, None),
             Err(error) => (Disk::Stale, Some(error)),
         };
+        let mut foreign_log_expires = None;
+        if matches!(disk, Disk::Foreign) {
+            // The times inside of that log cannot be read.
+            foreign_log_expires =
+                Some(now.minus(millis_since_write(&folder)).plus(policy.max_age_ms));
+        }
         let mut writer = Writer::new(folder, keys, disk, served);
         failure.inspect(|error| writer.fail(error));
         let start = options.incarnation.0;
@@ -187,12 +195,10 @@ impl OpenLog {
         }
         control.write(&mut writer, &stores, Scope::All);
         control.complete(&mut writer, &stores);
-        (Self { control: Arc::new(control), writer }, stores.shards.into_inner())
-    }
-
-    /// True if the log has another key, and is still in its place.
-    pub(crate) const fn is_foreign(&self) -> bool {
-        self.writer.has_foreign_log()
+        (
+            Self { control: Arc::new(control), foreign_log_expires, writer },
+            stores.shards.into_inner(),
+        )
     }
 
     /// Starts the thread that writes the changes of these stores.
@@ -200,7 +206,7 @@ impl OpenLog {
     where
         S: Stores + Send + Sync + 'static,
     {
-        let Self { control, writer } = self;
+        let Self { control, writer, .. } = self;
         let shared = control.clone();
         let runtime = tokio::runtime::Handle::current();
         let run = move || {
@@ -253,6 +259,14 @@ fn close(control: &LogControl, thread: JoinHandle<bool>) -> Result<(), StopError
         std::thread::sleep(CLOSE_POLL_INTERVAL);
     }
     if thread.join().unwrap_or(false) { Ok(()) } else { Err(StopError::NotLogged) }
+}
+
+/// The age of the log by the time of its file; 0 if that time is unknown or in the future.
+fn millis_since_write(folder: &Folder) -> u64 {
+    let Ok(metadata) = std::fs::metadata(folder.log_path()) else { return 0 };
+    let Ok(written) = metadata.modified() else { return 0 };
+    let age = written.elapsed().unwrap_or_default();
+    u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// What a starting process finds in its folder.

@@ -1,6 +1,7 @@
 //! The main decisions of the machine, each as a short story.
 
 mod false_snapshots;
+mod founding;
 pub(crate) mod node;
 mod rest;
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 use protocol::persistence::LogReport;
 use protocol::wire::WIRE_VERSION;
 use protocol::{Copies, MembershipCommand, MembershipState, Rules, View};
-use session::Incarnation;
+use session::{Incarnation, Time};
 
+use crate::inputs::millis;
 use crate::joining::join;
 use crate::{
     Action, ClusterSnapshot, Connection, LocalNode, LocalVoter, MemberRecord, MembershipMachine,
@@ -138,7 +139,10 @@ impl Node {
         let connection =
             Connection { start: START, is_member: true, exchanges_heartbeats: true, memory: None };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
-        self.machine.observe(Observation { now: self.now, connections, ..Observation::default() });
+        let session_time = Time(millis(self.now));
+        let observed =
+            Observation { now: self.now, session_time, connections, ..Observation::default() };
+        self.machine.observe(observed);
         for (name, peer) in self.peers.clone().into_iter().filter(|(_, it)| !it.is_held_up) {
             let Peer {
                 snapshot, leads, reaches_leader, keeps_sessions, needed, log_report, ..
@@ -248,7 +252,13 @@ pub(super) fn settings(without_majority: WithoutMajority) -> Settings {
 
 pub(super) fn local(name: &str) -> LocalNode {
     let address = format!("{name}:1");
-    LocalNode { name: name.into(), address, zone: "".into(), start: START, has_foreign_log: false }
+    LocalNode {
+        name: name.into(),
+        address,
+        zone: "".into(),
+        start: START,
+        foreign_log_expires: None,
+    }
 }
 
 /// The only voter of the group, or else a node that listens to it.

@@ -22,12 +22,13 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How glibc, macOS, musl and Windows say that a name has no address. The standard library gives
 /// only the text of the error. Any other text counts as a failure of the name server.
-const NO_SUCH_NAME: [&str; 5] = [
+const NO_SUCH_NAME: [&str; 6] = [
     "not known",
     "No address associated",
     "does not resolve",
     "no usable address",
     "os error 11001",
+    "os error 11004",
 ];
 
 /// How often a member resolves its seeds. Other nodes do so in each round.

@@ -117,7 +117,7 @@ impl Process {
     /// Restores what may be restored, and returns its keys.
     fn restore(&mut self) -> Vec<SessionKey> {
         let stores = Restoring(&self.stores, RefCell::default());
-        let OpenLog { control, writer } = &mut self.log;
+        let OpenLog { control, writer, .. } = &mut self.log;
         for _ in 0..2 * SHARDS {
             control.review(&Observed {
                 peers: BTreeMap::new(),

@@ -1,0 +1,276 @@
+//! Whether a node that knows no cluster founds one.
+//!
+//! An empty cluster beside the real one lets a rollout sign everybody out. A node that waits for
+//! ever keeps the site down, which is worse. So only evidence of another cluster, and the settings
+//! of the operator, hold a node back without an end. Silence holds a node back for a time.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use protocol::persistence::Unrestored;
+use protocol::{MemberName, Rule, Rules};
+
+use crate::clusters::RECOVER_AFTER_MS;
+use crate::inputs::{Stage, TICK, millis};
+use crate::knowledge::Knowledge;
+use crate::seeds::Answer;
+
+/// How long a node without seeds listens before it founds a cluster, in milliseconds. The members
+/// of an existing cluster try their seeds every second.
+pub const LISTEN_MS: u64 = 2_000;
+
+/// Nodes that start together wait this long for the first answer of each seed, in milliseconds. A
+/// refusal takes a few round trips.
+const FIRST_ANSWER_WAIT_MS: u64 = 1_000;
+
+/// How long a node waits for another node to act, in milliseconds: for a running cluster to find
+/// this node, or for a lower name to found one. The other node needs the usual wait at most.
+const LONG_WAIT_MS: u64 = 2 * RECOVER_AFTER_MS;
+
+/// Why a node founds no cluster now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// The process is about to exit, and has nothing to hand over.
+    Stopping,
+    /// A node in reach knows a cluster.
+    ClusterInReach,
+    Evidence(Evidence),
+    /// With `without_majority = "refuse"`, the nodes in reach are not known to be a majority.
+    NoMajority,
+    /// Fewer nodes than `cluster.expect` are in reach.
+    TooFewNodes,
+    /// The silent seeds may be as many nodes as there are in reach.
+    Silence,
+    /// Nodes that start together have a moment to find each other.
+    Searching,
+    /// A node with a lower name is about to found the cluster.
+    LowerName,
+}
+
+/// A sign that a cluster runs, or that this node has wrong settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// A process at a seed has other credentials, or refuses this node.
+    Refused,
+    /// Another process has the name of this node.
+    SameName,
+    /// That node answers at a seed, but has no link with this node.
+    NoLink(MemberName),
+    /// The seeds list the machine of this node and others, and all their ports are closed.
+    WrongPort,
+    /// The log of this node has another key, and the nodes in reach do not confirm the present one.
+    ForeignLog,
+    /// The name server answers for no seed, and no other node has found this node.
+    NoNameServer,
+}
+
+/// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
+#[derive(Default)]
+pub(crate) struct Founding {
+    /// `None` once this node may found a cluster, or knows one.
+    obstacle: Option<Obstacle>,
+    /// Time since the start, or since the last evidence: the seeds need time to answer after that.
+    searched_ms: u64,
+    /// Time for which only a lower name has held this node back.
+    deferred_ms: u64,
+}
+
+impl Founding {
+    pub(crate) const fn obstacle(&self) -> Option<&Obstacle> {
+        self.obstacle.as_ref()
+    }
+
+    /// True if the nodes that start with this node have had their time to answer.
+    pub(crate) const fn has_timed_out(&self) -> bool {
+        self.searched_ms >= RECOVER_AFTER_MS
+    }
+
+    pub(crate) fn handle_tick(&mut self) {
+        self.searched_ms += millis(TICK);
+        self.deferred_ms += millis(TICK);
+        if matches!(self.obstacle, Some(Obstacle::Evidence(_))) {
+            self.searched_ms = 0;
+        }
+        if self.obstacle != Some(Obstacle::LowerName) {
+            self.deferred_ms = 0;
+        }
+    }
+
+    /// True if this node must found a cluster now. `has_sessions` is true if its log has sessions,
+    /// and `is_name_in_use` if the other nodes refuse this process for its name.
+    pub(crate) fn review(
+        &mut self,
+        known: &Knowledge,
+        has_sessions: bool,
+        is_name_in_use: bool,
+    ) -> bool {
+        self.obstacle = self.may_found(known, has_sessions, is_name_in_use).err();
+        self.obstacle.is_none()
+    }
+
+    /// All conditions for a start, in their order.
+    // Rules lowest-name-founds (G1), no-blind-founding (G11).
+    fn may_found(
+        &self,
+        known: &Knowledge,
+        has_sessions: bool,
+        is_name_in_use: bool,
+    ) -> Result<(), Obstacle> {
+        let takes_turns = !Rules::default().off(Rule::LowestFounds);
+        let reached = known.reached_nodes();
+        if known.stage == Stage::Leaving {
+            return Err(Obstacle::Stopping);
+        }
+        if takes_turns && reached.values().any(|node| node.generation.is_some()) {
+            return Err(Obstacle::ClusterInReach);
+        }
+
+        // Evidence holds this node back while it lasts.
+        let reached: BTreeSet<MemberName> = reached.into_keys().collect();
+        let seeds = &known.seeds;
+        if is_name_in_use {
+            return Err(Obstacle::Evidence(Evidence::SameName));
+        }
+        if let Some(evidence) = find_stranger(known, &reached, has_sessions) {
+            return Err(Obstacle::Evidence(evidence));
+        }
+        if seeds.have_wrong_port(&known.local.address) {
+            return Err(Obstacle::Evidence(Evidence::WrongPort));
+        }
+        if known.has_foreign_log() && !do_peers_confirm_keys(known, &reached) {
+            return Err(Obstacle::Evidence(Evidence::ForeignLog));
+        }
+        if seeds.have_all_lookups_failed() && reached.is_empty() {
+            return Err(Obstacle::Evidence(Evidence::NoNameServer));
+        }
+
+        // So do the settings of the operator.
+        let nodes = 1 + reached.len();
+        let expect = known.settings.expect;
+        if known.needs_majority() && !known.is_majority_agreed() {
+            return Err(Obstacle::NoMajority);
+        }
+        if nodes < expect
+            && (!self.has_timed_out() || !known.needs_majority() && 2 * nodes <= expect)
+        {
+            return Err(Obstacle::TooFewNodes);
+        }
+
+        // The rest takes only time. A rollout may start as many new nodes as there are old ones.
+        let has_waited = self.has_timed_out() && known.now() >= known.settings.return_within;
+        if seeds.count_silent() >= nodes && !has_waited {
+            return Err(Obstacle::Silence);
+        }
+        if self.searched_ms < search_ms(known, &reached) {
+            return Err(Obstacle::Searching);
+        }
+        if takes_turns && self.defers_to_lower_name(known, &reached) {
+            return Err(Obstacle::LowerName);
+        }
+        Ok(())
+    }
+
+    /// Each lower name in reach gets its turn. The turn ends, because that node may have started
+    /// later, or may have a wrong `cluster.expect`.
+    fn defers_to_lower_name(&self, known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
+        let mut turns_ms = 0;
+        for name in reached.range(..&known.local.name) {
+            // A node that writes no log may have evidence of a wrong key. And two founders could
+            // each count the same majority.
+            let may_have_evidence = known.peers.log_report(name).is_some_and(|log| !log.is_written);
+            if may_have_evidence || known.needs_majority() {
+                return true;
+            }
+            turns_ms += LONG_WAIT_MS;
+        }
+        self.deferred_ms < turns_ms
+    }
+}
+
+/// How long a node looks for a cluster or for further nodes, in milliseconds.
+fn search_ms(known: &Knowledge, reached: &BTreeSet<MemberName>) -> u64 {
+    let seeds = &known.seeds;
+    let expect = known.settings.expect;
+    let has_expected_peers = expect > 1 && 1 + reached.len() >= expect;
+    if has_expected_peers && seeds.has_open_question() {
+        FIRST_ANSWER_WAIT_MS
+    } else if has_expected_peers || seeds.are_all_reached(reached) {
+        0
+    } else if known.settings.seeds.is_empty() {
+        LISTEN_MS
+    } else if seeds.addresses().is_empty() {
+        LONG_WAIT_MS
+    } else {
+        RECOVER_AFTER_MS
+    }
+}
+
+/// A process at a seed with which this node can form no cluster. A node that has read sessions from
+/// its log has the right secret, so it ignores a minority of such processes.
+fn find_stranger(
+    known: &Knowledge,
+    reached: &BTreeSet<MemberName>,
+    has_sessions: bool,
+) -> Option<Evidence> {
+    let mut strangers = Vec::new();
+    for answer in known.seeds.addresses().values() {
+        match answer {
+            Answer::Refused(_) => strangers.push(Evidence::Refused),
+            Answer::SameName => strangers.push(Evidence::SameName),
+            Answer::Node(name) if *name != known.local.name && !reached.contains(name) => {
+                strangers.push(Evidence::NoLink(name.clone()));
+            }
+            Answer::Node(_) | Answer::Silent | Answer::Closed => {}
+        }
+    }
+    let tolerated = if has_sessions { reached.len() } else { 0 };
+    if strangers.len() > tolerated { strangers.pop() } else { None }
+}
+
+/// True if the keys of this node are no slip: a peer has read sessions with them, or at least half
+/// of the nodes have no log with other keys. The log of this node is then the odd one.
+fn do_peers_confirm_keys(known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
+    let mut written_logs = 0;
+    for peer in reached {
+        let log = known.peers.log_report(peer);
+        if known.peers.status(peer).is_some_and(|status| status.may_hold_sessions)
+            || log.is_some_and(|log| log.unrestored > Unrestored::Nothing)
+        {
+            return true;
+        }
+        written_logs += usize::from(log.is_some_and(|log| log.is_written));
+    }
+    2 * written_logs > reached.len()
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused => f.write_str(
+                "another cluster runs at its seeds. Deploy the earlier cluster.secret and \
+                 cluster.name, or the earlier certificates. To replace a secret, deploy \
+                 \"old,new\", then \"new,old\", then \"new\"; or stop all old nodes, which signs \
+                 everybody out",
+            ),
+            Self::SameName => f.write_str("a node with the same name may have the sessions"),
+            Self::NoLink(name) => write!(
+                f,
+                "{name} runs, and has no link with this node yet. If that lasts, see the log of \
+                 {name}, and compare cluster.secret, cluster.members and the releases"
+            ),
+            Self::WrongPort => f.write_str(
+                "cluster.seeds lists this machine with another port than this node has, and all \
+                 seeds are closed. Correct the port in cluster.seeds or node.listen",
+            ),
+            Self::ForeignLog => f.write_str(
+                "its session log in persistence.dir has another key, or a damaged header. Deploy \
+                 the earlier cluster.secret, cluster.name and session.token_keys. To sign \
+                 everybody out instead, run `replica-node members recover --yes`, or delete \
+                 sessions.log and restart this node",
+            ),
+            Self::NoNameServer => f.write_str(
+                "the name server answers for no seed, and a cluster may run behind them. Repair DNS",
+            ),
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! What a starting node finds, and after how many seconds it founds a cluster. Tests rules
+//! lowest-name-founds (G1) and no-blind-founding (G11).
+
+use std::net::SocketAddr;
+
+use protocol::persistence::LogReport;
+use session::Time;
+
+use super::node::WithoutMajority::{Refuse, Serve};
+use super::node::{Node, Peer, cluster, local, settings};
+use crate::Answer::{Closed, SameName, Silent};
+use crate::{Answer, Found, LocalNode, LookupError, Settings};
+
+/// `cluster.return_within` of these nodes, in seconds.
+const RETURN_WITHIN: u64 = 60;
+
+/// A node that has not founded a cluster after this many seconds never does.
+const WATCHED_FOR: u64 = 5 * RETURN_WITHIN;
+
+/// What the name server says about one seed.
+#[derive(Clone)]
+pub(super) enum Lookup {
+    /// The addresses 192.0.2.1, 192.0.2.2 and so on, with these answers.
+    Lists(Vec<Answer>),
+    NoSuchName,
+    Fails,
+}
+
+use Lookup::{Fails, Lists, NoSuchName};
+
+pub(super) fn at(name: &str) -> Answer {
+    Answer::Node(name.into())
+}
+
+fn refused() -> Answer {
+    Answer::Refused("another secret".to_owned())
+}
+
+pub(super) fn found(lookups: &[Lookup]) -> Found {
+    let mut found = Found::default();
+    for (number, lookup) in lookups.iter().enumerate() {
+        let mut addresses = Vec::new();
+        if let Lists(answers) = lookup {
+            for (answer, host) in answers.iter().zip(1..) {
+                let address = SocketAddr::from(([192, 0, 2, host], 7));
+                found.record_answer(address, answer.clone(), None);
+                addresses.push(address);
+            }
+        }
+        let resolved = match lookup {
+            Lists(_) => Ok(addresses),
+            NoSuchName => Err(LookupError { message: "unknown".to_owned(), is_definite: true }),
+            Fails => Err(LookupError { message: "SERVFAIL".to_owned(), is_definite: false }),
+        };
+        found.record_lookup(format!("seed{number}:7"), resolved);
+    }
+    found
+}
+
+/// The node b, which has a link with the nodes in `reached`.
+fn start(lookups: &[Lookup], reached: &[&'static str], expect: usize) -> Node {
+    start_with(local("b"), Settings { expect, ..settings(Serve) }, lookups, reached)
+}
+
+pub(super) fn start_with(
+    local: LocalNode,
+    mut settings: Settings,
+    lookups: &[Lookup],
+    reached: &[&'static str],
+) -> Node {
+    let found = found(lookups);
+    settings.seeds = found.resolved.keys().cloned().collect();
+    let mut node = Node::with(local, settings);
+    node.machine.handle_found(found);
+    node.peers = reached.iter().map(|name| (*name, Peer::default())).collect();
+    node
+}
+
+fn seconds_to_found(node: &mut Node) -> Option<u64> {
+    node.tick();
+    for seconds in 0..WATCHED_FOR {
+        if node.machine.snapshot().is_some() {
+            return Some(seconds);
+        }
+        node.run_for(1);
+    }
+    None
+}
+
+fn wait(lookups: &[Lookup], reached: &[&'static str]) -> Option<u64> {
+    seconds_to_found(&mut start(lookups, reached, 1))
+}
+
+fn waits_for(node: &mut Node) -> String {
+    node.machine.poll_progress(|| None).waits_for.unwrap()
+}
+
+#[test]
+fn evidence_holds_a_node_back_while_it_lasts() {
+    for (lookups, remedy) in [
+        (vec![Lists(vec![at("b"), refused()])], "Deploy the earlier cluster.secret"),
+        (vec![Lists(vec![at("b"), SameName])], "give each node its own node.name"),
+        (vec![Lists(vec![at("b"), at("c")])], "see the log of c"),
+        (vec![Fails, Fails], "Repair DNS"),
+    ] {
+        let mut node = start(&lookups, &[], 1);
+        assert_eq!(seconds_to_found(&mut node), None, "{remedy}");
+        assert!(waits_for(&mut node).contains(remedy), "{}", waits_for(&mut node));
+        node.machine.handle_found(found(&[Lists(vec![at("b"), Silent]), NoSuchName]));
+        assert_eq!(seconds_to_found(&mut node), Some(10), "the seeds get time to answer");
+    }
+}
+
+#[test]
+fn a_wrong_port_for_the_own_machine_is_evidence() {
+    let own = LocalNode { address: "192.0.2.1:8".to_owned(), ..local("b") };
+    let settings = Settings { expect: 1, ..settings(Serve) };
+    let mut node = start_with(own, settings, &[Lists(vec![Closed, Closed])], &[]);
+    assert_eq!(seconds_to_found(&mut node), None);
+    assert!(waits_for(&mut node).contains("Correct the port"));
+}
+
+#[test]
+fn only_nodes_with_sessions_on_disk_outvote_a_stranger() {
+    let seeds = [Lists(vec![at("b"), at("c"), refused()])];
+    for (sessions, reached, expected) in
+        [(0, &["c"][..], None), (5, &["c"], Some(10)), (5, &[], None)]
+    {
+        let mut node = start(&seeds, reached, 1);
+        node.log_report = Some(LogReport { sessions, ..LogReport::default() });
+        node.machine.handle_log_report(node.log_report.clone());
+        assert_eq!(seconds_to_found(&mut node), expected, "{sessions} sessions, {reached:?}");
+    }
+}
+
+#[test]
+fn a_log_with_another_key_holds_a_node_back_until_it_has_expired() {
+    let own = LocalNode { foreign_log_expires: Some(Time(200_000)), ..local("b") };
+    let settings = Settings { expect: 1, ..settings(Serve) };
+    let mut node = start_with(own, settings, &[Lists(vec![at("b")])], &[]);
+    assert_eq!(seconds_to_found(&mut node), Some(200));
+}
+
+#[test]
+fn silence_holds_a_node_back_for_return_within() {
+    let ends = Some(RETURN_WITHIN);
+    assert_eq!(wait(&[Lists(vec![at("b"), Silent])], &[]), ends, "a dead machine in DNS");
+    assert_eq!(wait(&[Lists(vec![Silent])], &[]), ends, "DNS lists only ready nodes");
+    assert_eq!(wait(&[Lists(vec![at("b")]), Fails], &[]), ends, "a stopped container");
+    assert_eq!(wait(&[NoSuchName, Fails], &[]), ends);
+    assert_eq!(wait(&[Fails, Fails], &["c"]), ends, "another node has found this one");
+    let walled_surge = [Lists(vec![at("b"), at("c"), Silent, Silent])];
+    assert_eq!(seconds_to_found(&mut start(&walled_surge, &["c"], 2)), ends);
+}
+
+#[test]
+fn nodes_that_outnumber_the_silent_seeds_wait_only_as_usual() {
+    assert_eq!(wait(&[Lists(vec![at("b"), at("c"), Silent])], &["c"]), Some(10));
+    assert_eq!(wait(&[Lists(vec![at("b"), at("c")]), Fails], &["c"]), Some(10));
+}
+
+#[test]
+fn the_other_family_of_a_name_is_not_silent() {
+    for (answer, expected) in [(Closed, 0), (Silent, 10)] {
+        let mut node = start(&[Lists(vec![at("b")])], &[], 1);
+        let mut found = found(&[Lists(vec![at("b")])]);
+        let address = "[2001:db8::1]:7".parse().unwrap();
+        found.resolved.get_mut("seed0:7").unwrap().push(address);
+        found.record_answer(address, answer, None);
+        node.machine.handle_found(found);
+        assert_eq!(seconds_to_found(&mut node), Some(expected));
+    }
+}
+
+#[test]
+fn a_node_that_finds_nobody_founds_within_30_seconds() {
+    assert_eq!(wait(&[Lists(vec![at("b"), at("c")])], &["c"]), Some(0));
+    assert_eq!(wait(&[Lists(vec![at("b"), at("b")])], &[]), Some(0), "two own addresses");
+    assert_eq!(wait(&[], &[]), Some(2));
+    assert_eq!(wait(&[Lists(vec![at("b"), Closed])], &[]), Some(10));
+    assert_eq!(wait(&[Lists(vec![at("c")])], &["c"]), Some(10), "the seeds omit this node");
+    assert_eq!(wait(&[Lists(vec![at("b")]), NoSuchName], &[]), Some(10));
+    assert_eq!(wait(&[NoSuchName], &[]), Some(20), "DNS lists only ready nodes");
+}
+
+#[test]
+fn expect_means_what_it_says() {
+    let seeds = [Lists(vec![at("b"), at("c"), Closed])];
+    assert_eq!(seconds_to_found(&mut start(&seeds, &["c"], 2)), Some(0));
+    assert_eq!(seconds_to_found(&mut start(&seeds, &["c"], 3)), Some(10));
+    for lookup in [Lists(vec![at("b")]), Lists(vec![at("b"), Silent]), NoSuchName] {
+        let mut node = start(&[lookup], &[], 2);
+        assert_eq!(seconds_to_found(&mut node), None, "half is not enough");
+        assert!(waits_for(&mut node).ends_with("start more nodes, or lower cluster.expect"));
+    }
+}
+
+#[test]
+fn expected_nodes_wait_a_second_for_the_first_answer_of_each_seed() {
+    let seeds = [Lists(vec![at("b"), at("c"), Silent])];
+    let mut node = start(&seeds, &["c"], 2);
+    let mut found = found(&seeds);
+    found.answers.pop_last();
+    node.machine.handle_found(found);
+    assert_eq!(seconds_to_found(&mut node), Some(1));
+}
+
+#[test]
+fn only_a_majority_founds_a_cluster_that_needs_one() {
+    for (reached, expected) in [(&["c"][..], None), (&["c", "d"], Some(0)), (&["a", "c"], None)] {
+        let mut node = start_with(local("b"), settings(Refuse), &[], reached);
+        assert_eq!(seconds_to_found(&mut node), expected, "{reached:?}");
+    }
+}
+
+#[test]
+fn each_lower_name_gets_its_turn() {
+    assert_eq!(wait(&[Lists(vec![at("a"), at("b")])], &["a"]), Some(20));
+    assert_eq!(wait(&[Lists(vec![at("0"), at("a"), at("b")])], &["0", "a"]), Some(40));
+
+    let mut node = start(&[], &[], 2);
+    node.run_for(100);
+    node.peers.insert("a", Peer::default());
+    assert_eq!(seconds_to_found(&mut node), Some(20), "the turn begins when b could found");
+}
+
+#[test]
+fn a_node_with_an_empty_disk_does_not_overrule_a_lower_name_whose_log_has_another_key() {
+    let mut node = start(&[Lists(vec![at("a"), at("b")])], &["a"], 1);
+    node.peers.get_mut("a").unwrap().log_report = Some(LogReport::default());
+    assert_eq!(seconds_to_found(&mut node), None);
+}
+
+#[test]
+fn a_node_founds_nothing_beside_a_node_that_knows_a_cluster() {
+    let mut node = start(&[], &[], 1);
+    node.peers.insert("c", Peer::of(&cluster(1, &["c", "d"]), false));
+    assert_eq!(seconds_to_found(&mut node), None);
+}
+
+#[test]
+fn an_operator_ends_the_wait_of_a_node_that_lacks_the_logs_of_others() {
+    let mut node = start(&[Lists(vec![Silent])], &[], 1);
+    let missing = [(9, "d".into())].into();
+    node.log_report = Some(LogReport { missing, sessions: 5, ..LogReport::default() });
+    node.tick();
+    assert_eq!(node.machine.force_recovery([].into()).unwrap(), ["b"]);
+}
