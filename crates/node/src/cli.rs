@@ -100,10 +100,10 @@ pub(crate) struct MembersArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersCommand {
-    /// Remove a member that does not answer, without waiting for the timeout
+    /// Remove a node that is gone: a member, or a node that the members report as missing
     Remove {
-        /// Its name
-        name: NodeName,
+        /// Its name, or its address
+        name: String,
         /// Remove it even if sessions are lost that no other node has
         #[arg(long)]
         accept_loss: bool,

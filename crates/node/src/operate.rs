@@ -5,6 +5,7 @@
 mod drain;
 mod everybody;
 mod keys;
+mod members;
 mod restore;
 mod sessions;
 
@@ -20,9 +21,10 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
 
-use crate::cli::{MembersCommand, ModeArgs, OperateArgs};
+use crate::cli::{ModeArgs, OperateArgs};
 use crate::{Result, print_line, runtime};
 pub(crate) use drain::drain;
+pub(crate) use members::members;
 pub(crate) use restore::restore;
 pub(crate) use sessions::sessions;
 
@@ -50,6 +52,38 @@ async fn connect_to_voter(args: &OperateArgs) -> Result<Operator> {
 async fn ask(operator: &Operator, request: &Request) -> Result<Value> {
     let answer = operator.request(request.to_bytes()).await?;
     Ok(read_answer(&answer).map_err(|why| format!("{}: {why}", operator.node()))?)
+}
+
+/// Asks for the status of a node until `holds` accepts it, and returns that status. After `limit`,
+/// the error begins with `unfinished`, and says what the node waits for.
+async fn await_status(
+    operator: &Operator,
+    limit: Duration,
+    unfinished: &str,
+    holds: impl Fn(&Value) -> bool,
+) -> Result<Value> {
+    let began = Instant::now();
+    loop {
+        let status = ask(operator, &Request::Status).await?;
+        if holds(&status) {
+            return Ok(status);
+        }
+        if began.elapsed() >= limit {
+            return Err(format!(
+                "{unfinished} after {} s; follow it with `replica-node status` (health of {}: {})",
+                limit.as_secs(),
+                operator.node(),
+                text(&status["health"])
+            )
+            .into());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// True if the node with this status is a member of a cluster.
+fn is_member(status: &Value) -> bool {
+    status["incarnation"] != 0
 }
 
 /// Addresses of the voters; empty if the node with this status is one.
@@ -131,69 +165,18 @@ pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode> {
     })
 }
 
-/// `members` and its subcommands
-pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> Result<ExitCode> {
-    let open = async {
-        match command {
-            Some(MembersCommand::Remove { .. }) => connect_to_voter(args).await,
-            Some(MembersCommand::Recover { .. }) | None => connect(args, &args.node).await,
-        }
-    };
-    run(open, async |operator| {
-        match command {
-            None => {}
-            Some(MembersCommand::Remove { name, accept_loss }) => {
-                let (name, accept_loss) = (name.to_string(), *accept_loss);
-                ask(operator, &Request::Remove { name: name.clone(), accept_loss }).await?;
-                print_line(&format!("{name} was removed"));
-            }
-            Some(MembersCommand::Recover { yes: false }) => {
-                print_line(
-                    "This recovers the cluster from this node at once, even if it reaches only a \
-                     minority.\nMembers that this node does not reach are removed. If they still \
-                     run elsewhere,\nthere will be two clusters until they meet again. To \
-                     continue, add --yes.",
-                );
-                return Ok(ExitCode::FAILURE);
-            }
-            Some(MembersCommand::Recover { yes: true }) => {
-                let kept = ask(operator, &Request::Recover).await?;
-                print_line(&format!(
-                    "the cluster was recovered; members now: {}",
-                    comma_list(&kept["members"])
-                ));
-            }
-        }
-        let status = ask(operator, &Request::Status).await?;
-        print_line(&if args.json { status["members"].to_string() } else { members_table(&status) });
-        Ok(ExitCode::SUCCESS)
-    })
-}
-
 /// `mode`
 pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
     let copies = copies(&args.word, args.backups)?;
     let backups = serde_json::json!((copies != Copies::All).then_some(args.backups));
     run(connect_to_voter(&args.operate), async |operator| {
         ask(operator, &Request::Resize { copies }).await?;
-        let began = Instant::now();
-        let status = loop {
-            let status = ask(operator, &Request::Status).await?;
-            // The node may not have heard of the change yet.
-            if status["backups"] == backups && status["is_in_transition"] == false {
-                break status;
-            }
-            if began.elapsed() > Duration::from_secs(args.wait) {
-                return Err(format!(
-                    "the change was accepted, but has not finished after {} s; follow it with \
-                     `replica-node status` (health now: {})",
-                    args.wait,
-                    text(&status["health"])
-                )
-                .into());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        };
+        let unfinished = "the change was accepted, but has not finished";
+        // The node may not have heard of the change yet.
+        let status = await_status(operator, Duration::from_secs(args.wait), unfinished, |status| {
+            status["backups"] == backups && status["is_in_transition"] == false
+        })
+        .await?;
         print_line(&format!(
             "the mode is now {}; also change the configuration of all nodes",
             replication(&status)

@@ -51,6 +51,11 @@ pub enum Request {
         /// Remove it even if sessions are lost that only it holds.
         accept_loss: bool,
     },
+    /// Stop reporting a node that is gone. Only the node that gets this request forgets it.
+    Forget {
+        /// A key of [`Status::lost_nodes`](crate::Status::lost_nodes).
+        address: String,
+    },
     /// Switch the cluster to the latest wire version that all members support. Releases
     /// without it can then no longer join.
     Upgrade,
@@ -145,6 +150,10 @@ impl Replica {
                 let incarnation = incarnation.ok_or_else(|| format!("{name} is not a member"))?;
                 self.decide(MembershipCommand::Remove { incarnation, accept_loss }).await
             }
+            Request::Forget { address } => match &self.shared.membership {
+                Some(membership) => Ok(json!({ "forgotten": membership.forget(address).await? })),
+                None => Err(FIXED.to_owned()),
+            },
             Request::Upgrade => {
                 let view = self.shared.driver.peers.cluster().view.clone();
                 let version = view.possible_protocol();

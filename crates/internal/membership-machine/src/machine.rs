@@ -173,10 +173,14 @@ impl MembershipMachine {
         self.leader.handle_tick(known, expired_absent, &mut self.output);
         self.founding.handle_tick();
         self.healing.handle_tick(known);
-        if let Some(view) = known.cluster.view() {
-            known.missing.handle_tick(&known.seeds, view, known.observed.now);
-            self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
-        }
+        let return_within = known.settings.return_within;
+        known.missing.handle_tick(
+            &known.seeds,
+            known.cluster.members(),
+            return_within,
+            known.observed.now,
+        );
+        self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
         self.doubt_missing_sessions();
         self.known.peers.forget_silent(self.known.cluster.members());
     }
@@ -316,6 +320,17 @@ impl MembershipMachine {
     /// All writes are flushed. The process may exit at [`Action::ReportFinished`].
     pub const fn finish(&mut self) {
         self.departure.finish(self.known.now());
+    }
+
+    /// An operator says that the node at this address is gone. Returns false unless
+    /// [`Progress::remembered`] has the address.
+    pub fn forget(&mut self, address: String) -> bool {
+        let is_remembered = self.known.missing.remembered().contains_key(&address);
+        if is_remembered {
+            self.known.missing.forget(&address);
+            self.known.seeds.dismiss(address);
+        }
+        is_remembered
     }
 
     /// Recovers for an operator, even with a minority. Returns the names of the members, or why a

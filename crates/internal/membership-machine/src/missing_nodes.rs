@@ -1,11 +1,14 @@
 //! Remembers the members that have failed, and compares the members with the seeds. The cluster
 //! heals by forgetting a member; an operator must still hear that it is missing.
+//!
+//! The seeds say which nodes should run. So a failed member is missing while a seed lists it. Any
+//! other is missing until a new member replaces it, and for `cluster.return_within` at most.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use protocol::{MemberName, View};
+use protocol::{Member, MemberName, View};
 
 use crate::seeds::{Answer, Seeds};
 
@@ -14,57 +17,73 @@ use crate::seeds::{Answer, Seeds};
 pub const ROLLOUT_GRACE: Duration = Duration::from_secs(45);
 
 /// Failed members that a node remembers: more than a cluster has.
-const FAILED_MAX: usize = 64;
+pub(crate) const FAILED_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct MissingNodes {
     /// The oldest failure comes first.
     failed: Vec<FailedMember>,
-    /// The node that has last answered at each address of the seeds.
+    /// The member that has last answered at each address of the seeds.
     seen_at: BTreeMap<SocketAddr, MemberName>,
-    /// The members that have ever answered at a seed.
-    listed: BTreeSet<MemberName>,
-    /// Addresses of the seeds at which no node of this cluster has ever answered, although one may
-    /// run there, and since when.
-    unanswered: BTreeMap<SocketAddr, Duration>,
-    /// The number of members before a failure, until the cluster has that many again.
-    size_before_failure: Option<usize>,
+    /// Where a node may run although none has ever answered there, and since when: addresses of the
+    /// seeds, and seeds whose lookups have all failed.
+    unanswered: BTreeMap<String, Duration>,
 }
 
 struct FailedMember {
     name: MemberName,
     address: String,
-    was_listed: bool,
     since: Duration,
+    /// The number of members before the failure, until the cluster has that many again.
+    size_before: Option<usize>,
+    /// False once this entry only shows that the failure has left this node alone.
+    is_missing: bool,
 }
 
 impl MissingNodes {
     /// True if a member has failed, and may still run.
-    pub(crate) const fn has_failed_member(&self) -> bool {
-        !self.failed.is_empty()
+    pub(crate) fn has_failed_member(&self) -> bool {
+        self.failed.iter().any(|failed| failed.is_missing)
     }
 
     /// True if a failure has made the cluster smaller.
-    pub(crate) const fn has_shrunk(&self) -> bool {
-        self.size_before_failure.is_some()
+    pub(crate) fn has_shrunk(&self) -> bool {
+        self.failed.iter().any(|failed| failed.size_before.is_some())
     }
 
     /// The names or addresses of the nodes that should be members. Silence may be a partition, and
     /// counts at once. A process that has ended gets time to restart.
     pub(crate) fn overdue(&self, seeds: &Seeds, now: Duration) -> Vec<String> {
         let mut nodes = Vec::new();
-        for FailedMember { name, address, since, .. } in &self.failed {
+        for FailedMember { name, address, since, is_missing, .. } in &self.failed {
             let is_silent = seeds.has_answer(address, &Answer::Silent);
-            if is_silent || now >= *since + ROLLOUT_GRACE {
+            if *is_missing && (is_silent || now >= *since + ROLLOUT_GRACE) {
                 nodes.push(format!("{} at {}", name.0.escape_debug(), address.escape_debug()));
             }
         }
         for (address, since) in &self.unanswered {
             if now >= *since + ROLLOUT_GRACE {
-                nodes.push(address.to_string());
+                nodes.push(address.clone());
             }
         }
         nodes
+    }
+
+    /// The addresses that an operator can [`forget`](Self::forget), each with the name of its node.
+    pub(crate) fn remembered(&self) -> BTreeMap<String, Option<MemberName>> {
+        let mut nodes = BTreeMap::new();
+        for address in self.unanswered.keys() {
+            nodes.insert(address.clone(), None);
+        }
+        for failed in &self.failed {
+            nodes.insert(failed.address.clone(), Some(failed.name.clone()));
+        }
+        nodes
+    }
+
+    pub(crate) fn forget(&mut self, address: &str) {
+        self.failed.retain(|failed| failed.address != address);
+        self.unanswered.remove(address);
     }
 
     pub(crate) fn handle_view(
@@ -75,19 +94,18 @@ impl MissingNodes {
         now: Duration,
     ) {
         for member in &before.members {
-            if member.leaving || member.name == *own || has_member(view, &member.name) {
+            if member.leaving || member.name == *own || has_member(&view.members, &member.name) {
                 continue;
             }
             // This node may have skipped the view in which the member was leaving.
             let is_absent = view.absent.iter().any(|absent| absent.name == member.name);
             if is_absent || view.generation != before.generation {
-                let size = before.members.iter().filter(|member| !member.leaving).count();
-                self.size_before_failure = self.size_before_failure.max(Some(size));
                 self.failed.push(FailedMember {
                     name: member.name.clone(),
                     address: member.address.to_string(),
-                    was_listed: self.listed.contains(&member.name),
                     since: now,
+                    size_before: Some(settled_size(before)),
+                    is_missing: true,
                 });
             }
         }
@@ -95,148 +113,79 @@ impl MissingNodes {
             view.members.iter().all(|it| it.name != failed.name && it.address != failed.address)
         });
         self.failed.drain(..self.failed.len().saturating_sub(FAILED_MAX));
-        self.listed.retain(|name| has_member(view, name));
-        self.size_before_failure.take_if(|size| view.members.len() >= *size);
+        for failed in &mut self.failed {
+            failed.size_before.take_if(|size| view.members.len() >= *size);
+        }
     }
 
-    pub(crate) fn handle_tick(&mut self, seeds: &Seeds, view: &View, now: Duration) {
-        let answers = seeds.addresses();
-        if seeds.failed_lookups().is_empty() {
-            self.seen_at.retain(|address, _| answers.contains_key(address));
+    /// `members` is empty while this node knows no cluster.
+    pub(crate) fn handle_tick(
+        &mut self,
+        seeds: &Seeds,
+        members: &[Member],
+        return_within: Duration,
+        now: Duration,
+    ) {
+        self.review_seeds(seeds, members, now);
+        for failed in &mut self.failed {
+            let is_listed = is_seen(&self.seen_at, &failed.name);
+            let Some(size_before) = failed.size_before else {
+                failed.is_missing = is_listed;
+                continue;
+            };
+            // Seeds that omit some members cannot show that the other half of a cluster is gone.
+            let may_be_other_half = 2 * members.len() <= size_before
+                && !seeds.has_answer(&failed.address, &Answer::Closed)
+                && members.iter().any(|member| !is_seen(&self.seen_at, &member.name));
+            failed.is_missing =
+                is_listed || now < failed.since + return_within || may_be_other_half;
         }
-        let mut unanswered = BTreeMap::new();
+        let is_alone = members.len() == 1;
+        self.failed.retain(|failed| failed.is_missing || is_alone && failed.size_before.is_some());
+    }
+
+    fn review_seeds(&mut self, seeds: &Seeds, members: &[Member], now: Duration) {
+        self.seen_at.retain(|address, _| seeds.lists(address));
+        let answers = seeds.addresses();
+        let mut unanswered = seeds.never_resolved();
         for (address, answer) in &answers {
             match answer {
-                Answer::Node(name) if has_member(view, name) => {
+                Answer::Node(name) if has_member(members, name) => {
                     self.seen_at.insert(*address, name.clone());
-                    self.listed.insert(name.clone());
                 }
-                Answer::Silent | Answer::Refused(_) | Answer::SameName
-                    if !self.seen_at.contains_key(address) =>
-                {
+                Answer::Silent | Answer::Refused(_) | Answer::SameName => {
                     // Behind NAT, or in the other family, it may be an address of a member.
                     let family = answers.keys().filter(|it| it.is_ipv4() == address.is_ipv4());
-                    if family.count() > view.members.len() {
-                        let since = self.unanswered.get(address).copied().unwrap_or(now);
-                        unanswered.insert(*address, since);
+                    if !self.seen_at.contains_key(address) && family.count() > members.len() {
+                        unanswered.push(address.to_string());
                     }
                 }
-                Answer::Node(_)
-                | Answer::Silent
-                | Answer::Refused(_)
-                | Answer::SameName
-                | Answer::Closed => {}
+                Answer::Node(_) | Answer::Closed => {}
             }
         }
-        self.unanswered = unanswered;
-        // The seeds say whether a node is still expected. If they never listed it, it is expected
-        // until it is replaced or its port is closed.
-        self.failed.retain(|failed| {
-            let is_absent = view.absent.iter().any(|absent| absent.name == failed.name);
-            let is_retired =
-                failed.was_listed || seeds.has_answer(&failed.address, &Answer::Closed);
-            self.seen_at.values().any(|name| *name == failed.name)
-                || self.size_before_failure.is_some() && (is_absent || !is_retired)
-        });
+        self.unanswered.retain(|address, _| unanswered.contains(address));
+        for address in unanswered {
+            self.unanswered.entry(address).or_insert(now);
+        }
     }
 }
 
-fn has_member(view: &View, name: &MemberName) -> bool {
-    view.members.iter().any(|member| member.name == *name)
+/// The members of the oldest layout that stay. A replacement may join before the member that it
+/// replaces is removed, but the layout with both of them is never complete.
+fn settled_size(view: &View) -> usize {
+    let Some(oldest) = view.layouts.first() else { return 0 };
+    let mut size = 0;
+    for owner in &oldest.members {
+        let is_leaving = view.members.iter().any(|it| it.name == owner.name && it.leaving);
+        size += usize::from(!is_leaving);
+    }
+    size
 }
 
-#[cfg(test)]
-mod tests {
-    use protocol::{Copies, Member};
+fn is_seen(seen_at: &BTreeMap<SocketAddr, MemberName>, name: &MemberName) -> bool {
+    seen_at.values().any(|seen| seen == name)
+}
 
-    use super::*;
-    use crate::seeds::Found;
-
-    const START: Duration = Duration::ZERO;
-    const LATER: Duration = Duration::from_secs(3_600);
-
-    fn view(generation: u64, numbers: &[usize]) -> View {
-        let member = |number| Member {
-            address: format!("192.0.2.{number}:7").into(),
-            ..Member::without_process(format!("n{number}").as_str().into())
-        };
-        let members = numbers.iter().map(member).collect();
-        View { generation, members, ..View::fixed([], Copies::All) }
-    }
-
-    /// The seeds of n1: itself, and the address of n2 if that has an answer.
-    fn seeds(second: Option<Answer>) -> Seeds {
-        let mut found = Found::default();
-        for (answer, number) in [Answer::Node("n1".into())].into_iter().chain(second).zip(1..) {
-            let text = format!("192.0.2.{number}:7");
-            found.record_lookup(text.clone(), Ok(vec![text.parse().unwrap()]));
-            found.record_answer(text.parse().unwrap(), answer, None);
-        }
-        let listed: Vec<String> = found.resolved.keys().cloned().collect();
-        let mut seeds = Seeds::new(&"n1".into(), &listed);
-        seeds.handle_found(found);
-        seeds
-    }
-
-    fn after_end_of_n2(has_left: bool) -> MissingNodes {
-        let mut missing = MissingNodes::default();
-        let mut before = view(1, &[1, 2]);
-        before.members[1].leaving = has_left;
-        missing.handle_tick(&seeds(Some(Answer::Node("n2".into()))), &before, START);
-        missing.handle_view(&"n1".into(), &before, &view(2, &[1]), START);
-        missing
-    }
-
-    fn overdue(missing: &mut MissingNodes, second: Option<Answer>, now: Duration) -> String {
-        let seeds = seeds(second);
-        missing.handle_tick(&seeds, &view(2, &[1]), now);
-        missing.overdue(&seeds, now).join(", ")
-    }
-
-    #[test]
-    fn a_failed_member_is_missing_while_the_seeds_list_it() {
-        let mut missing = after_end_of_n2(false);
-        assert_eq!(overdue(&mut missing, Some(Answer::Silent), START), "n2 at 192.0.2.2:7");
-        assert_eq!(overdue(&mut missing, Some(Answer::Closed), START), "", "it may restart");
-        assert_eq!(overdue(&mut missing, Some(Answer::Closed), LATER), "n2 at 192.0.2.2:7");
-        assert_eq!(overdue(&mut missing, None, LATER), "");
-        assert!(missing.has_shrunk());
-    }
-
-    #[test]
-    fn a_member_that_has_left_is_not_missing() {
-        let mut missing = after_end_of_n2(true);
-        for now in [START, LATER] {
-            assert_eq!(overdue(&mut missing, Some(Answer::Silent), now), "");
-        }
-        assert!(!missing.has_shrunk());
-    }
-
-    #[test]
-    fn a_node_that_starts_during_a_partition_misses_the_silent_seeds() {
-        let mut missing = MissingNodes::default();
-        assert_eq!(overdue(&mut missing, Some(Answer::Silent), START), "");
-        assert_eq!(overdue(&mut missing, Some(Answer::Silent), LATER), "192.0.2.2:7");
-    }
-
-    #[test]
-    fn a_member_that_no_seed_has_listed_is_forgotten_once_its_port_is_closed() {
-        let mut missing = MissingNodes::default();
-        missing.handle_view(&"n1".into(), &view(1, &[1, 2]), &view(2, &[1]), START);
-        assert_eq!(overdue(&mut missing, Some(Answer::Closed), LATER), "");
-    }
-
-    #[test]
-    fn members_that_no_seed_lists_are_missing_until_they_are_replaced() {
-        let mut missing = MissingNodes::default();
-        missing.handle_view(&"n1".into(), &view(1, &Vec::from_iter(1..100)), &view(2, &[1]), START);
-        assert_eq!(overdue(&mut missing, None, LATER).split(", ").count(), FAILED_MAX);
-        missing.handle_view(
-            &"n1".into(),
-            &view(2, &[1]),
-            &view(2, &Vec::from_iter(101..200)),
-            LATER,
-        );
-        assert_eq!(overdue(&mut missing, None, LATER), "");
-    }
+fn has_member(members: &[Member], name: &MemberName) -> bool {
+    members.iter().any(|member| member.name == *name)
 }

@@ -1,6 +1,7 @@
 //! Describes this node's progress in joining the cluster, for health, status and the log.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::persistence::LogReport;
@@ -35,6 +36,8 @@ pub struct Progress {
     pub isolation: Option<String>,
     /// The names or addresses of nodes that should be members, and are not.
     pub missing: Vec<String>,
+    /// The addresses of the nodes that are or may become `missing`, with their names if known.
+    pub remembered: BTreeMap<String, Option<MemberName>>,
     /// True if a failure has made the cluster smaller.
     pub has_shrunk: bool,
     /// Why Raft is not running on this node.
@@ -59,7 +62,7 @@ pub struct MemberSettings {
 pub(crate) struct ProgressReporter {
     /// True once this process has been connected with another node.
     has_met_peer: bool,
-    /// When a node last answered at a seed, or else the start.
+    /// When a node last answered at a seed without a load balancer, or else the start.
     seed_seen: Duration,
     waiting_since: Option<Duration>,
     waiting: Debounced,
@@ -80,7 +83,8 @@ impl ProgressReporter {
         certificate_problem: impl Fn() -> Option<String>,
     ) -> Progress {
         self.has_met_peer |= !known.observed.connections.is_empty();
-        if known.seeds.is_any_running() {
+        let forwarding = known.seeds.forwarding_address(known.cluster.members());
+        if known.seeds.is_any_running() && forwarding.is_none() {
             self.seed_seen = known.now();
         }
         // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
@@ -93,8 +97,9 @@ impl ProgressReporter {
             voters: known.cluster.snapshot().map(voter_names).unwrap_or_default(),
             leader: known.leader().cloned(),
             stuck: stuck(known).map(cause),
-            isolation: self.isolation(known),
+            isolation: self.isolation(known, forwarding),
             missing: known.missing.overdue(&known.seeds, known.now()),
+            remembered: known.missing.remembered(),
             has_shrunk: known.missing.has_shrunk(),
             problem: problem.map(ToString::to_string),
             restore: restore.progress().clone(),
@@ -107,12 +112,20 @@ impl ProgressReporter {
         progress
     }
 
-    fn isolation(&self, known: &Knowledge) -> Option<String> {
+    fn isolation(&self, known: &Knowledge, forwarding: Option<SocketAddr>) -> Option<String> {
         // It is published before this node is a member, or `/health` would be `ok` for a moment.
         known.cluster.view()?;
+        let is_lasting = known.now() >= self.seed_seen + ROLLOUT_GRACE;
+        if is_lasting && let Some(address) = forwarding {
+            return Some(format!(
+                "the only seed is a load balancer or a NAT ({address}), so nodes may form separate \
+                 clusters: set cluster.seeds to the nodes' own addresses, or to a name that lists \
+                 them, such as a headless Service"
+            ));
+        }
         let problem = if !self.has_met_peer {
             "this node runs alone and shares no sessions"
-        } else if known.now() >= self.seed_seen + ROLLOUT_GRACE {
+        } else if is_lasting {
             "no seed runs, so a new node would not find this cluster: update cluster.seeds"
         } else {
             return None;

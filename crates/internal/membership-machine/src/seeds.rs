@@ -1,9 +1,9 @@
 //! What the addresses behind the seeds have answered, and what an operator must do about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use protocol::MemberName;
+use protocol::{Member, MemberName};
 
 /// What was last found at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,15 +64,78 @@ pub(crate) struct Seeds {
     /// `cluster.seeds`.
     listed: Vec<String>,
     found: Found,
+    /// The addresses of each seed at its last lookup that did not fail.
+    last_resolved: BTreeMap<String, Vec<SocketAddr>>,
+    /// The seeds and addresses where an operator expects no node, until one answers there.
+    dismissed: BTreeSet<String>,
 }
 
 impl Seeds {
     pub(crate) fn new(own: &MemberName, listed: &[String]) -> Self {
-        Self { own: own.clone(), listed: listed.to_vec(), found: Found::default() }
+        Self {
+            own: own.clone(),
+            listed: listed.to_vec(),
+            found: Found::default(),
+            last_resolved: BTreeMap::new(),
+            dismissed: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn handle_found(&mut self, found: Found) {
         self.found = found;
+        for seed in &self.listed {
+            let has_failed = self.found.lookup_errors.get(seed).is_some_and(|it| !it.is_definite);
+            if !has_failed && let Some(addresses) = self.found.resolved.get(seed) {
+                self.last_resolved.insert(seed.clone(), addresses.clone());
+            }
+        }
+        for (address, answer) in &self.found.answers {
+            if matches!(answer, Answer::Node(_)) {
+                self.dismissed.remove(&address.to_string());
+            }
+        }
+    }
+
+    /// An operator says that the node at this address, or behind this seed, is gone.
+    pub(crate) fn dismiss(&mut self, address: String) {
+        self.dismissed.insert(address);
+    }
+
+    /// True if a seed resolves to this address, or did so before its lookups began to fail.
+    pub(crate) fn lists(&self, address: &SocketAddr) -> bool {
+        self.last_resolved.values().any(|addresses| addresses.contains(address))
+    }
+
+    /// The seeds for which the name server has never answered.
+    pub(crate) fn never_resolved(&self) -> Vec<String> {
+        let mut seeds = self.failed_lookups();
+        seeds.retain(|seed| !self.last_resolved.contains_key(*seed));
+        seeds.into_iter().cloned().collect()
+    }
+
+    /// The only address of the seeds, if the member that answers there has another address. A load
+    /// balancer then leads each node to one member, or back to itself, and hides the others.
+    pub(crate) fn forwarding_address(&self, members: &[Member]) -> Option<SocketAddr> {
+        let addresses = self.addresses();
+        let of_v4 = addresses.keys().filter(|address| address.is_ipv4()).count();
+        if of_v4 > 1 || addresses.len() - of_v4 > 1 {
+            return None;
+        }
+        let mut forwarding = None;
+        for (address, answer) in addresses {
+            let Answer::Node(name) = answer else { continue };
+            let member = members.iter().find(|member| member.name == *name)?;
+            let own: SocketAddr = member.address.parse().ok()?;
+            let is_localhost =
+                address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
+            if own == address || is_localhost && own.port() == address.port() {
+                return None;
+            }
+            if own.is_ipv4() == address.is_ipv4() {
+                forwarding = Some(address);
+            }
+        }
+        forwarding
     }
 
     /// The nodes that the search has found, behind the seeds or elsewhere.
@@ -90,14 +153,26 @@ impl Seeds {
 
     /// The addresses that the seeds resolve to, each with its answer.
     pub(crate) fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
-        let addresses = self.listed.iter().filter_map(|seed| self.found.resolved.get(seed));
-        addresses.flatten().map(|address| (*address, self.answer_at(address))).collect()
+        let mut addresses = BTreeMap::new();
+        for seed in &self.listed {
+            for address in self.found.resolved.get(seed).into_iter().flatten() {
+                if self.dismissed.is_empty() || !self.dismissed.contains(&address.to_string()) {
+                    addresses.insert(*address, self.answer_at(address));
+                }
+            }
+        }
+        addresses
     }
 
     fn unresolved(&self) -> Vec<&String> {
-        let is_unresolved =
-            |seed: &&String| self.found.resolved.get(*seed).is_none_or(Vec::is_empty);
-        self.listed.iter().filter(is_unresolved).collect()
+        let mut seeds = Vec::new();
+        for seed in &self.listed {
+            let has_no_address = self.found.resolved.get(seed).is_none_or(Vec::is_empty);
+            if has_no_address && !self.dismissed.contains(seed) {
+                seeds.push(seed);
+            }
+        }
+        seeds
     }
 
     /// The seeds whose lookup has failed or is pending, so that they may list further addresses.
@@ -258,10 +333,31 @@ mod tests {
             answers.iter().map(|(at, answer)| (at.parse().unwrap(), answer.clone())).collect();
         let seed: String = "app:7".parse().unwrap();
         let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
-        Seeds {
-            own: "a".into(),
-            listed: vec![seed],
-            found: Found { resolved, answers, ..Found::default() },
+        let mut seeds = Seeds::new(&"a".into(), &[seed]);
+        seeds.handle_found(Found { resolved, answers, ..Found::default() });
+        seeds
+    }
+
+    #[test]
+    fn a_single_address_that_is_not_that_of_its_member_is_a_load_balancer() {
+        let member = |address: &str| Member {
+            address: address.into(),
+            ..Member::without_process("a".into())
+        };
+        for (listed, advertised, is_balanced) in [
+            (&["192.0.2.9:7"][..], "192.0.2.1:7", true),
+            (&["192.0.2.9:7", "[2001:db8::9]:7"], "192.0.2.1:7", true),
+            (&["127.0.0.1:9"], "127.0.0.1:7", true),
+            (&["192.0.2.1:7"], "192.0.2.1:7", false),
+            (&["192.0.2.1:7", "[2001:db8::1]:7"], "192.0.2.1:7", false),
+            (&["[2001:db8::1]:7"], "192.0.2.1:7", false),
+            (&["127.0.0.1:7"], "192.0.2.1:7", false),
+            (&["192.0.2.1:7"], "a.example:7", false),
+            (&["192.0.2.8:7", "192.0.2.9:7"], "192.0.2.1:7", false),
+        ] {
+            let seeds = seeds(&Vec::from_iter(listed.iter().map(|it| (*it, node("a")))));
+            let found = seeds.forwarding_address(&[member(advertised)]);
+            assert_eq!(found.is_some(), is_balanced, "{listed:?}, {advertised}");
         }
     }
 

@@ -1,18 +1,24 @@
 //! `restore`, and what `status` says about sessions that are set aside.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use replica::operate::Request;
 use serde_json::Value;
-use tokio::time::Instant;
 
-use super::{POLL_INTERVAL, ask, comma_list, connect, run, text};
+use super::{ask, await_status, comma_list, connect, is_member, run, text};
 use crate::cli::RestoreArgs;
 use crate::{Result, print_line};
 
 /// `restore`
 pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     run(connect(&args.operate, &args.operate.node), async |operator| {
+        let limit = Duration::from_secs(args.wait);
+        if args.yes {
+            // Until the node has found the others, all their logs seem to be missing.
+            let unfinished = "nothing was restored, because the node is in no cluster";
+            await_status(operator, limit, unfinished, is_member).await?;
+        }
         let waiting = ask(operator, &Request::Status).await?["restore"].take();
         let missing = comma_list(&waiting["missing_logs"]);
         if missing.is_empty() {
@@ -30,18 +36,12 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
             return Ok(ExitCode::FAILURE);
         }
         ask(operator, &Request::Restore).await?;
-        let began = Instant::now();
-        while let Some(left) = restore_text(&ask(operator, &Request::Status).await?["restore"]) {
-            if began.elapsed().as_secs() >= args.wait {
-                return Err(format!(
-                    "the restore was accepted, but has not finished after {} s ({left}); follow \
-                     it with `replica-node status`",
-                    args.wait
-                )
-                .into());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let unfinished = "the restore was accepted, but has not finished";
+        await_status(operator, limit, unfinished, |status| {
+            let is_ready = status["state"] == "ready" || status["state"] == "degraded";
+            is_ready && status["restore"].is_null()
+        })
+        .await?;
         print_line(&format!("the sessions are restored, without the session logs of {missing}"));
         Ok(ExitCode::SUCCESS)
     })

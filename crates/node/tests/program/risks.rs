@@ -1,7 +1,7 @@
 //! What `/health`, `status`, the metrics and `drain` say when sessions are in danger.
 
 use std::fs::File;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -61,6 +61,45 @@ fn the_last_copy_is_reported_and_drained_only_with_consent() {
     assert!(page(http, "/health").starts_with("ok"));
     process::run(&mut operate(&["drain", "--accept-loss"])).unwrap();
     assert_eq!(exit_code(&mut first), Some(0));
+}
+
+#[test]
+fn members_remove_ends_the_report_of_a_dead_node_on_every_member() {
+    let secret = new_secret();
+    let seeds = free_udp_ports(3).unwrap();
+    let [first, second, third] = [0, 1, 2].map(|number| {
+        let mut command = node(&secret, &seeds, seeds[number]);
+        Process::start(command.env("REPLICA__NODE__NAME", format!("n{}", number + 1))).unwrap()
+    });
+    let survivors = [&first, &second].map(wait_until_ready);
+    let status = |http| serde_json::from_str::<Value>(&page(http, "/status.json")).unwrap();
+    for http in survivors {
+        wait_until("three nodes vote", || status(http)["voters"].as_array().unwrap().len() == 3)
+            .unwrap();
+    }
+    drop(third);
+    // A machine that is off does not even refuse.
+    let _silent = UdpSocket::bind(seeds[2]).unwrap();
+    for http in survivors {
+        wait_until("n3 is missing", || page(http, "/health").contains("(n3 at ")).unwrap();
+    }
+    let remove = |name| operate(&secret, seeds[0], &["members", "remove", name]);
+    assert!(refused(&mut remove("n4")).contains("n4 is not a member"));
+    process::run(&mut remove("n3")).unwrap();
+    for http in survivors {
+        wait_until("the report ends", || page(http, "/health") == "ok").unwrap();
+    }
+}
+
+#[test]
+fn a_restore_fails_while_the_node_is_in_no_cluster() {
+    let secret = new_secret();
+    let address = free_udp_ports(1).unwrap()[0];
+    let mut command = node(&secret, &[address], address);
+    let waiting = Process::start(command.env("REPLICA__CLUSTER__EXPECT", "2")).unwrap();
+    waiting.wait_for_error("waiting for nodes").unwrap();
+    let refusal = refused(&mut operate(&secret, address, &["restore", "--yes", "--wait", "1"]));
+    assert!(refusal.contains("in no cluster") && refusal.contains("1 of 2 are up"), "{refusal}");
 }
 
 #[test]

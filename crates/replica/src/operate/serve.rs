@@ -109,6 +109,7 @@ fn describe_change(request: &Request) -> Option<(&'static str, Option<String>)> 
             let flag = if *accept_loss { " --accept-loss" } else { "" };
             ("remove-member", Some(format!("{name}{flag}")))
         }
+        Request::Forget { address } => ("forget-node", Some(address.clone())),
         Request::Upgrade => ("upgrade", None),
         Request::Recover => ("recover", None),
         Request::Restore => ("restore", None),

@@ -9,7 +9,7 @@ pub(crate) mod risks;
 use std::collections::BTreeMap;
 
 use membership_machine::{Backups, Progress, RestoreProgress};
-use protocol::{ClockState, Counters, Member, NodeProfile};
+use protocol::{ClockState, Counters, Member, MemberName, NodeProfile};
 use serde::Serialize;
 use session::SessionId;
 
@@ -46,6 +46,9 @@ pub struct Status {
     pub differing_settings: Vec<String>,
     /// The members, sorted by name.
     pub members: Vec<MemberStatus>,
+    /// The addresses at which this node misses another one, each with the name of that node if it was
+    /// a member. `replica-node members remove` takes either.
+    pub lost_nodes: BTreeMap<String, Option<String>>,
     /// Number of the current view; 0 before the first one.
     pub epoch: u64,
     /// Generation of the cluster. Grows each time the cluster is recovered after the loss of its
@@ -227,6 +230,7 @@ impl Replica {
             stop_risks,
             differing_settings,
             members: members.collect(),
+            lost_nodes: lost_nodes(&progress.remembered),
             pending_replication: pending_replication(&view, configured),
             restore: RestoreStatus::of(&progress.restore, driver.clock.cluster_time()),
             epoch: view.epoch,
@@ -306,6 +310,16 @@ impl MemberStatus {
             bytes_max: profile.map(|profile| profile.memory.bytes_max),
         }
     }
+}
+
+fn lost_nodes(
+    remembered: &BTreeMap<String, Option<MemberName>>,
+) -> BTreeMap<String, Option<String>> {
+    let mut nodes = BTreeMap::new();
+    for (address, name) in remembered {
+        nodes.insert(address.clone(), name.as_ref().map(ToString::to_string));
+    }
+    nodes
 }
 
 fn peers(driver: &Driver) -> Vec<PeerStatus> {

@@ -2,6 +2,7 @@
 
 mod false_snapshots;
 mod founding;
+mod missing;
 pub(crate) mod node;
 mod rest;
 

@@ -251,7 +251,8 @@ pub(super) fn settings(without_majority: WithoutMajority) -> Settings {
 }
 
 pub(super) fn local(name: &str) -> LocalNode {
-    let address = format!("{name}:1");
+    // The node a has the address 192.0.2.1, b 192.0.2.2, and so on.
+    let address = format!("192.0.2.{}:7", name.as_bytes()[0].wrapping_sub(b'a').wrapping_add(1));
     LocalNode {
         name: name.into(),
         address,
@@ -262,7 +263,7 @@ pub(super) fn local(name: &str) -> LocalNode {
 }
 
 /// The only voter of the group, or else a node that listens to it.
-fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
+pub(super) fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
     let raft = RaftStatus {
         leader: Some(group.founder),
         is_leader: leads,

@@ -107,6 +107,11 @@ impl MembershipHandle {
         self.send(Command::Restore).await.ok_or(STOPPING)?
     }
 
+    /// Misses the node at this address no longer. Returns false if it was not missed.
+    pub(crate) async fn forget(&self, address: String) -> Result<bool, String> {
+        Ok(self.send(|done| Command::Forget(address, done)).await.ok_or(STOPPING)?)
+    }
+
     /// Proposes a change of the membership to the leader.
     pub(crate) async fn propose(&self, command: MembershipCommand) -> Result<u64, ProposeError> {
         if self.commands.is_closed() {

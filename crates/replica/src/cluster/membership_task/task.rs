@@ -33,6 +33,8 @@ pub(super) enum Command {
     Recover(oneshot::Sender<Result<Vec<String>, String>>),
     /// Restore the sessions without the missing logs; answered with what was waiting.
     Restore(oneshot::Sender<Result<RestoreProgress, String>>),
+    /// Miss the node at this address no longer; answered with false if it was not missed.
+    Forget(String, oneshot::Sender<bool>),
     /// All writes are flushed; answered when the process may exit.
     Finish(oneshot::Sender<()>),
     /// End the task; answered when Raft has stopped.
@@ -277,6 +279,7 @@ impl MembershipTask {
                 let _ = done.send(members);
             }
             Command::Restore(done) => _ = done.send(self.give_up_missing_logs()),
+            Command::Forget(address, done) => _ = done.send(self.machine.forget(address)),
             Command::Stop(done) => {
                 self.raft.stop().await;
                 let _ = done.send(());

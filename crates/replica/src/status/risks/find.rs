@@ -170,8 +170,8 @@ fn missing_nodes(facts: &Facts) -> Option<String> {
     }
     Some(format!(
         "nodes are missing ({}): if they run, the cluster is split and a logout holds only on one \
-         side, so open the UDP port between the nodes. Otherwise start or replace them, or take \
-         them out of the seeds",
+         side, so open the UDP port between the nodes. Otherwise start or replace them. If they \
+         are gone for good, take them out of the seeds, or run `replica-node members remove NAME`",
         nodes.join(", ")
     ))
 }

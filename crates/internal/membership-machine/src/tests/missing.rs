@@ -1,0 +1,191 @@
+//! When the member a reports other nodes as missing, and when each report ends.
+
+use protocol::MembershipCommand;
+
+use super::founding::Lookup::{self, Fails, Lists};
+use super::founding::{at, found, start_with};
+use super::node::WithoutMajority::Serve;
+use super::node::{Node, after, cluster, local, settings, voter};
+use crate::Answer::{Closed, Silent};
+use crate::joining::join;
+use crate::missing_nodes::FAILED_MAX;
+use crate::{Progress, ROLLOUT_GRACE};
+
+/// `cluster.return_within` of these nodes, in seconds.
+const RETURN_WITHIN: u64 = 60;
+
+/// The leader of these members, once it has asked its seeds.
+fn leader_of(members: &[&'static str], seeds: &[Lookup]) -> Node {
+    let mut node = start_with(local("a"), settings(Serve), seeds, &members[1..]);
+    let snapshot = cluster(1, members);
+    node.machine.handle_voter(Some(voter(snapshot.group, true)));
+    node.commit(&snapshot);
+    node.tick();
+    node
+}
+
+fn listing(names: &[&str]) -> [Lookup; 1] {
+    [Lists(names.iter().map(|name| at(name)).collect())]
+}
+
+fn fail(node: &mut Node, name: &str) {
+    let incarnation = node.incarnation_of(name);
+    node.disconnect(name);
+    let remove = MembershipCommand::Remove { incarnation, accept_loss: true };
+    node.commit(&after(node.snapshot(), &remove));
+}
+
+fn start(node: &mut Node, name: &'static str) {
+    node.peers.insert(name, Default::default());
+    node.commit(&after(node.snapshot(), &join(&local(name))));
+}
+
+fn progress_after(node: &mut Node, seconds: u64) -> Progress {
+    node.tick();
+    node.run_for(seconds);
+    node.machine.poll_progress(|| None)
+}
+
+fn is_all_well(progress: &Progress) -> bool {
+    progress.missing.is_empty()
+        && progress.remembered.is_empty()
+        && progress.isolation.is_none()
+        && !progress.has_shrunk
+}
+
+#[test]
+fn a_failed_member_is_missing_while_a_seed_lists_it() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    fail(&mut node, "c");
+    node.machine.handle_found(found(&[Lists(vec![at("a"), at("b"), Closed])]));
+    assert!(progress_after(&mut node, 1).missing.is_empty(), "it may restart");
+    assert_eq!(progress_after(&mut node, 5 * RETURN_WITHIN).missing, ["c at 192.0.2.3:7"]);
+    node.machine.handle_found(found(&[Fails]));
+    assert_eq!(progress_after(&mut node, 1).missing, ["c at 192.0.2.3:7"], "DNS says nothing");
+    node.machine.handle_found(found(&listing(&["a", "b"])));
+    assert!(is_all_well(&progress_after(&mut node, 0)));
+}
+
+#[test]
+fn a_member_that_no_seed_lists_is_forgotten_after_return_within() {
+    for (members, seeds) in [
+        (&["a", "b", "c", "d"][..], &["a", "b", "c"][..]),
+        (&["a", "b", "c", "d", "e", "f"], &["a", "b", "c"]),
+        (&["a", "b", "c", "d"], &["a"]),
+    ] {
+        let mut node = leader_of(members, &listing(seeds));
+        for name in &members[3..] {
+            fail(&mut node, name);
+        }
+        let missing = progress_after(&mut node, RETURN_WITHIN - 1).missing;
+        assert_eq!(missing.len(), members.len() - 3);
+        assert!(is_all_well(&progress_after(&mut node, 1)), "{members:?}, {seeds:?}");
+    }
+}
+
+#[test]
+fn a_member_is_not_missing_if_its_replacement_has_joined_before_or_after_its_removal() {
+    for (members, joins_first) in
+        [(&["a", "b", "c"][..], true), (&["a", "b", "c"], false), (&["a", "c"], true)]
+    {
+        let mut node = leader_of(members, &listing(&["a"]));
+        if joins_first {
+            start(&mut node, "d");
+        }
+        fail(&mut node, "c");
+        if !joins_first {
+            start(&mut node, "d");
+        }
+        assert!(is_all_well(&progress_after(&mut node, 0)), "{members:?}, {joins_first}");
+    }
+}
+
+#[test]
+fn half_of_a_cluster_that_the_seeds_omit_is_missing_until_an_operator_forgets_it() {
+    let mut node = leader_of(&["a", "b", "c", "d"], &listing(&["a"]));
+    fail(&mut node, "c");
+    fail(&mut node, "d");
+    let progress = progress_after(&mut node, 5 * RETURN_WITHIN);
+    assert_eq!(progress.missing.len(), 2);
+    assert!(!node.machine.forget("192.0.2.2:7".to_owned()), "b is a member");
+    for address in progress.remembered.into_keys() {
+        assert!(node.machine.forget(address));
+    }
+    assert!(is_all_well(&progress_after(&mut node, RETURN_WITHIN)));
+}
+
+#[test]
+fn a_node_that_a_failure_has_left_alone_says_so_until_an_operator_forgets_the_other() {
+    let mut node = leader_of(&["a", "b"], &listing(&["a", "b"]));
+    fail(&mut node, "b");
+    node.machine.handle_found(found(&listing(&["a"])));
+    let progress = progress_after(&mut node, 5 * RETURN_WITHIN);
+    assert!(progress.has_shrunk && progress.missing.is_empty());
+    assert!(node.machine.forget("192.0.2.2:7".to_owned()));
+    assert!(is_all_well(&progress_after(&mut node, 0)));
+}
+
+#[test]
+fn a_member_that_has_left_is_not_missing() {
+    let mut node = leader_of(&["a", "b"], &listing(&["a", "b"]));
+    let incarnation = node.incarnation_of("b");
+    node.commit(&after(node.snapshot(), &MembershipCommand::Drain { incarnation }));
+    fail(&mut node, "b");
+    for seeds in [Lists(vec![at("a"), Silent]), Fails] {
+        node.machine.handle_found(found(&[seeds]));
+        let progress = progress_after(&mut node, RETURN_WITHIN);
+        assert!(progress.missing.is_empty() && !progress.has_shrunk);
+    }
+}
+
+#[test]
+fn a_seed_that_has_never_answered_is_missing_until_an_operator_forgets_it() {
+    for (seeds, address) in [
+        (vec![Lists(vec![at("a"), Silent])], "192.0.2.2:7"),
+        (vec![Lists(vec![at("a")]), Fails], "seed1:7"),
+    ] {
+        let mut node = leader_of(&["a"], &seeds);
+        let progress = progress_after(&mut node, 0);
+        assert!(progress.missing.is_empty() && progress.isolation.is_some());
+        assert_eq!(progress_after(&mut node, ROLLOUT_GRACE.as_secs()).missing, [address]);
+        assert!(node.machine.forget(address.to_owned()));
+        assert!(is_all_well(&progress_after(&mut node, RETURN_WITHIN)));
+    }
+}
+
+#[test]
+fn a_forgotten_address_counts_again_once_a_node_has_answered_there() {
+    let mut node = leader_of(&["a"], &[Lists(vec![at("a"), Silent])]);
+    assert!(node.machine.forget("192.0.2.2:7".to_owned()));
+    node.machine.handle_found(found(&listing(&["a", "b"])));
+    start(&mut node, "b");
+    node.tick();
+    fail(&mut node, "b");
+    node.machine.handle_found(found(&[Lists(vec![at("a"), Silent])]));
+    assert_eq!(progress_after(&mut node, 5 * RETURN_WITHIN).missing, ["b at 192.0.2.2:7"]);
+}
+
+#[test]
+fn a_load_balancer_as_the_only_seed_is_reported_if_it_lasts() {
+    let mut node = leader_of(&["a", "b"], &listing(&["b"]));
+    assert_eq!(progress_after(&mut node, 1).isolation, None, "DNS may lag behind");
+    let risk = progress_after(&mut node, ROLLOUT_GRACE.as_secs()).isolation.unwrap();
+    assert!(risk.contains("headless Service"), "{risk}");
+    node.machine.handle_found(found(&listing(&["a"])));
+    assert!(is_all_well(&progress_after(&mut node, 0)));
+}
+
+#[test]
+fn a_node_remembers_only_the_latest_failures() {
+    let mut node = leader_of(&["a"], &[]);
+    for number in 0..FAILED_MAX + 1 {
+        let mut other = local("b");
+        other.name = format!("n{number}").as_str().into();
+        other.address = format!("n{number}:7");
+        node.commit(&after(node.snapshot(), &join(&other)));
+        fail(&mut node, &other.name.0);
+    }
+    let remembered = node.machine.poll_progress(|| None).remembered;
+    assert_eq!(remembered.len(), FAILED_MAX);
+    assert!(!remembered.contains_key("n0:7"));
+}
