@@ -20,7 +20,7 @@ use crate::config::{Config, ReplicationSection, WithoutAllLogs};
 use crate::error::StartError;
 use crate::fatal::Fatal;
 use crate::limits::{READERS, SHARDS, STRANGERS_MAX};
-use crate::machine;
+use crate::machine::{self, OwnHost};
 use crate::operate;
 use crate::persistence::{Folder, LogSettings, OpenLog};
 use crate::read_mostly::ReadMostly;
@@ -46,7 +46,7 @@ impl Replica {
             secrets.identity = config.identity()?;
         }
         let host = machine::find_own_host(&config).await;
-        Self::start_at(host.as_deref(), config, secrets, folder).await
+        Self::start_at(host, config, secrets, folder).await
     }
 
     #[cfg(feature = "local")]
@@ -68,16 +68,16 @@ impl Replica {
     /// The future is boxed, so that the node is compiled once here, and not again in each program
     /// and each test that starts one.
     fn start_at(
-        host: Option<&str>,
+        host: Option<OwnHost>,
         config: Config,
         secrets: Secrets,
         folder: Option<Folder>,
-    ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send + Sync + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send + Sync>> {
         Box::pin(Self::assemble(host, config, secrets, folder))
     }
 
     async fn assemble(
-        host: Option<&str>,
+        host: Option<OwnHost>,
         config: Config,
         secrets: Secrets,
         folder: Option<Folder>,
@@ -126,7 +126,7 @@ impl Replica {
             tasks.spawn(fatal.on_panic(task));
         }
         let membership = received.map(|received| {
-            let local = local_node(&config, host, &name, &driver, foreign_log_expires);
+            let local = local_node(&config, host.as_ref(), &name, &driver, foreign_log_expires);
             let (membership, task) = MembershipHandle::new(&driver, local, &config, received);
             tasks.spawn(fatal.on_panic(task));
             membership
@@ -203,18 +203,24 @@ async fn open_log(
 /// This process as it introduces itself to the cluster.
 fn local_node(
     config: &Config,
-    host: Option<&str>,
+    host: Option<&OwnHost>,
     name: &NodeName,
     driver: &Driver,
     foreign_log_expires: Option<Time>,
 ) -> LocalNode {
     let node = config.node();
     let bound = driver.endpoint.local_addr();
-    let found =
-        || host.map_or_else(|| bound.to_string(), |host| format!("{host}:{}", bound.port()));
+    let address = match (&node.advertise, host) {
+        (Some(advertise), _) => advertise.to_string(),
+        (None, Some(OwnHost::Routed(host) | OwnHost::Guessed(host))) => {
+            format!("{host}:{}", bound.port())
+        }
+        (None, None) => bound.to_string(),
+    };
     LocalNode {
         name: member_name(name),
-        address: node.advertise.as_ref().map_or_else(found, ToString::to_string),
+        address,
+        is_address_guessed: matches!(host, Some(OwnHost::Guessed(_))),
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start: driver.peers.hello().incarnation.0,
         foreign_log_expires,

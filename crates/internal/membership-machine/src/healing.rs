@@ -135,6 +135,20 @@ impl Healing {
     }
 }
 
+/// A group that continues the view of a single member, with another address. No command changes an
+/// address, and a member that left and joined again would count as a loss of all slots.
+pub(crate) fn with_new_address(known: &Knowledge, view: &View, address: &str) -> NewGroup {
+    let mut view = view.clone();
+    let owners = view.layouts.iter_mut().flat_map(|layout| &mut layout.members);
+    for member in view.members.iter_mut().chain(owners) {
+        if member.name == known.local.name {
+            member.address = address.into();
+        }
+    }
+    let survivors = known.listed_incarnation().into_iter().collect();
+    NewGroup { highest: highest_index(known), origin: Origin::Recovery { view, survivors } }
+}
+
 /// True if this node or a peer knows a snapshot above this node's Raft log: one of a generation that
 /// has lost its leader, or a forged one. Only a higher generation brings that node back.
 fn is_overtaken(known: &Knowledge) -> bool {

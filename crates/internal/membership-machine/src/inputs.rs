@@ -17,6 +17,8 @@ pub struct LocalNode {
     pub name: MemberName,
     /// Where the others reach it.
     pub address: String,
+    /// True until a route to a seed or a peer has shown that address.
+    pub is_address_guessed: bool,
     /// Its failure zone.
     pub zone: Zone,
     /// Random number of this start of the process.

@@ -14,7 +14,7 @@ use crate::departure::{Departure, has_nothing_to_leave};
 use crate::discovery::Discovery;
 use crate::former_members::FormerMembers;
 use crate::founding::Founding;
-use crate::healing::Healing;
+use crate::healing::{Healing, with_new_address};
 use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage};
 use crate::joining::Joining;
 use crate::knowledge::{Knowledge, Route};
@@ -229,6 +229,24 @@ impl MembershipMachine {
     /// The search has new results.
     pub fn handle_found(&mut self, found: Found) {
         self.known.seeds.handle_found(found);
+    }
+
+    /// The first route to a seed or a peer shows the address of this node. The node has met no other
+    /// one before, so it is at most the only member of a cluster that it has founded.
+    pub fn handle_address(&mut self, address: String) {
+        let known = &mut self.known;
+        known.local.is_address_guessed = false;
+        if known.local.address == address {
+            return;
+        }
+        tracing::info!("this node advertises {address} from now on");
+        if let Some(view) = known.cluster.view()
+            && view.members.len() == 1
+            && known.can_continue_view()
+        {
+            self.output.push(Action::FoundGroup(Box::new(with_new_address(known, view, &address))));
+        }
+        known.local.address = address;
     }
 
     /// The state of this node's voter; `None` while it has none.

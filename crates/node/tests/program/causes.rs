@@ -224,3 +224,36 @@ fn a_small_mtu_a_missing_route_and_a_failed_lookup_are_named() {
         node.wait_for_error(cause).unwrap();
     }
 }
+
+/// The node has a network and a file of host names of its own. The file lists the seed only after
+/// the node has founded a cluster and signed a user in.
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "needs user namespaces, unshare, ip and curl"]
+fn a_node_corrects_its_address_when_dns_is_late() {
+    const SCRIPT: &str = r#"
+        set -e
+        ip link set lo up && ip address add 192.0.2.1/24 dev lo
+        echo 'hosts: files' > nsswitch.conf && mount --bind nsswitch.conf /etc/nsswitch.conf
+        : > hosts && mount --bind hosts /etc/hosts
+        (
+            page() { curl --noproxy '*' -sf -b jar -c jar "http://127.0.0.1:8080$1"; }
+            until "$0" members recover --yes --node 127.0.0.1:7001; do kill -0 $$; sleep 0.2; done
+            until page '/login?user=ada'; do kill -0 $$; sleep 0.2; done
+            echo '192.0.2.1 seed.test' > hosts
+            until page /status.json | grep -qF '"address":"192.0.2.1:7001"'; do kill -0 $$; sleep 0.2; done
+            echo "corrected: $(page /health), $(page /incr)" >&2
+        ) > /dev/null &
+        exec "$0" run
+    "#;
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = Command::new("unshare");
+    command.args(["-rnm", "sh", "-c", SCRIPT]).arg(program(["run"]).get_program());
+    with_seed(command.current_dir(&folder), "seed.test:7001");
+    command
+        .env("REPLICA__NODE__LISTEN", "0.0.0.0:7001")
+        .env("REPLICA__APP__HTTP", "127.0.0.1:8080");
+    command.env("REPLICA__SESSION__COOKIE__SECURE", "false").env("REPLICA__CLUSTER__EXPECT", "1");
+    let node = Process::start(&mut command).unwrap();
+    assert_eq!(node.wait_for_error("corrected: ").unwrap(), "corrected: ok, 1");
+}

@@ -18,9 +18,18 @@ struct Route {
     seed: IpAddr,
 }
 
+/// The host that a node advertises.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum OwnHost {
+    /// The source of the route to a seed.
+    Routed(String),
+    /// No seed resolves yet. The first route to a seed or a peer replaces this host.
+    Guessed(String),
+}
+
 /// The host to advertise for a node that listens on all addresses: the source of the route to a
 /// seed, else the address of the host name. `None` if the configuration decides the address.
-pub(crate) async fn find_own_host(config: &Config) -> Option<String> {
+pub(crate) async fn find_own_host(config: &Config) -> Option<OwnHost> {
     if let Err(error) = config.check_advertise() {
         tracing::warn!("ignoring a setting: {error}");
     }
@@ -29,26 +38,56 @@ pub(crate) async fn find_own_host(config: &Config) -> Option<String> {
     {
         return None;
     }
-    let is_served = |address: &SocketAddr| listen.is_ipv6() || address.is_ipv4();
     let mut lookups: JoinSet<_> =
         config.cluster().seeds.iter().cloned().map(resolve_seed).collect();
-    let mut routes = Vec::new();
+    let mut seeds = Vec::new();
     while let Some(Ok(addresses)) = lookups.join_next().await {
-        routes.extend(addresses.into_iter().filter(is_served).filter_map(route));
+        seeds.extend(addresses);
     }
-    if let Some(source) = best_source(&routes) {
-        return Some(as_host(source));
+    if let Some(host) = source_towards(listen, seeds) {
+        return Some(OwnHost::Routed(host));
     }
     let name = host_name().unwrap_or_else(|| "localhost".to_owned());
-    let mut addresses = resolve(&name, 0).await.into_iter().filter(is_served);
-    if let Some(address) = addresses.find(|address| is_public(address.ip())) {
-        return Some(as_host(address.ip()));
+    for address in resolve(&name, 0).await {
+        if is_served(listen, address) && is_public(address.ip()) {
+            return Some(OwnHost::Guessed(as_host(address.ip())));
+        }
     }
-    tracing::warn!(
-        "neither a seed nor the host name shows this node's address, so it advertises {name:?}; \
-         set node.advertise if other nodes cannot resolve that"
+    tracing::info!(
+        "neither a seed nor the host name shows this node's address, so it advertises {name:?} \
+         until a seed resolves or another node connects"
     );
-    Some(name)
+    Some(OwnHost::Guessed(name))
+}
+
+/// Replaces a [guessed](OwnHost::Guessed) address, once one of these seeds or peers is on the network.
+pub(crate) fn own_address_towards(
+    listen: SocketAddr,
+    others: impl Iterator<Item = SocketAddr>,
+) -> Option<String> {
+    let mut public = Vec::new();
+    for other in others {
+        let ip = other.ip().to_canonical();
+        if is_public(ip) {
+            public.push(SocketAddr::new(ip, other.port()));
+        }
+    }
+    let host = source_towards(listen.ip(), public)?;
+    Some(format!("{host}:{}", listen.port()))
+}
+
+fn source_towards(listen: IpAddr, others: Vec<SocketAddr>) -> Option<String> {
+    let mut routes = Vec::new();
+    for other in others {
+        if is_served(listen, other) {
+            routes.extend(route(other));
+        }
+    }
+    best_source(&routes).map(as_host)
+}
+
+const fn is_served(listen: IpAddr, address: SocketAddr) -> bool {
+    listen.is_ipv6() || address.is_ipv4()
 }
 
 /// Many systems resolve their own name to loopback. That says nothing about where the others are,
@@ -125,7 +164,8 @@ mod tests {
             let text =
                 format!("cluster = {{ name = \"a\", seeds = \"127.0.0.1\" }}\n[node]\n{node}");
             let config = Config::from_toml(&text, "").unwrap();
-            assert_eq!(find_own_host(&config).await.as_deref(), host, "{node}");
+            let expected = host.map(|host| OwnHost::Routed(host.to_owned()));
+            assert_eq!(find_own_host(&config).await, expected, "{node}");
         }
     }
 }

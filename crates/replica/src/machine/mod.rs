@@ -13,7 +13,7 @@ use transport::{Identity, NodeName};
 use crate::config::{Config, ConfigError, Fault, OpenStoreError};
 use crate::error::StartError;
 use crate::persistence::{Folder, InUse};
-pub(crate) use advertise::find_own_host;
+pub(crate) use advertise::{OwnHost, find_own_host, own_address_towards};
 
 impl Config {
     /// Tries what a start needs besides the identity and the token keys, and undoes it. Returns a

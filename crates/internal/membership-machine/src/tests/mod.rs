@@ -75,6 +75,21 @@ fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged(
     assert!(node.proposed(ProposalKind::Synced(joined.view.epoch)).is_some());
 }
 
+#[test]
+fn the_only_member_keeps_its_incarnation_when_it_learns_its_address() {
+    let alone = cluster(1, &["a"]);
+    let mut node = Node::new("a", Serve);
+    node.commit(&alone);
+    let incarnation = node.incarnation_of("a");
+    node.machine.handle_address("198.51.100.1:7".to_owned());
+    node.run_for(1);
+    let view = &node.snapshot().view;
+    assert_eq!(view.members[0].address, "198.51.100.1:7");
+    assert!(view.losses.is_empty() && view.stable_layout().is_some());
+    assert_eq!(node.incarnation_of("a"), incarnation);
+    assert_eq!(node.proposed(ProposalKind::Remove(incarnation)), None);
+}
+
 /// Tests rule version-overlap (W2).
 #[test]
 fn a_node_does_not_join_a_cluster_that_has_not_left_wire_version_6() {

@@ -256,6 +256,7 @@ pub(super) fn local(name: &str) -> LocalNode {
     LocalNode {
         name: name.into(),
         address,
+        is_address_guessed: false,
         zone: "".into(),
         start: START,
         foreign_log_expires: None,

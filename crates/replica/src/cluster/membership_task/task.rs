@@ -1,5 +1,6 @@
 //! The loop around the [`MembershipMachine`]: it gathers the inputs and carries out the actions.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use membership::RaftStore;
@@ -21,6 +22,7 @@ use crate::cluster::driver::{Driver, MembershipEvent};
 use crate::cluster::peers::{member_name, name_in_use};
 use crate::config::{Config, WithoutMajority, shared};
 use crate::limits::{COMMIT_TIMEOUT, FIRST_JOIN_TIMEOUT};
+use crate::machine::own_address_towards;
 
 #[derive(Debug)]
 pub(super) enum Command {
@@ -238,6 +240,8 @@ impl MembershipTask {
                 return self.handle_message(&peer, &bytes);
             }
             Input::Event(MembershipEvent::Connected(peer)) => {
+                let links = self.driver.endpoint.status();
+                self.correct_address(links.iter().filter_map(|link| link.remote));
                 self.machine.handle_connected(member_name(&peer), &self.shard_status());
             }
             Input::Event(MembershipEvent::Disconnected(peer)) => {
@@ -245,7 +249,10 @@ impl MembershipTask {
                 self.machine.handle_disconnected(&member_name(&peer));
             }
             Input::Event(MembershipEvent::Changed) => {}
-            Input::Found(found) => self.machine.handle_found(found),
+            Input::Found(found) => {
+                self.correct_address(found.resolved.values().flatten().copied());
+                self.machine.handle_found(found);
+            }
             Input::Proposed(kind, result) => self.machine.handle_proposed(kind, &result),
             Input::Tick => {
                 self.machine.handle_voter(self.raft.state());
@@ -255,6 +262,15 @@ impl MembershipTask {
             }
         }
         Next::Advance
+    }
+
+    /// Replaces a guessed address by the source of the route to these seeds or peers.
+    fn correct_address(&mut self, others: impl Iterator<Item = SocketAddr>) {
+        if self.machine.local().is_address_guessed
+            && let Some(address) = own_address_towards(self.driver.endpoint.local_addr(), others)
+        {
+            self.machine.handle_address(address);
+        }
     }
 
     /// An answer fails only if the caller has given up.
