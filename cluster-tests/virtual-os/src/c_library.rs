@@ -8,12 +8,13 @@
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char, c_int, c_long, c_uint, c_void};
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 use std::time::Duration;
 use std::{mem, ptr, slice};
 
-use libc::{addrinfo, clockid_t, pthread_attr_t, pthread_t, timespec};
+use libc::{addrinfo, clockid_t, pthread_attr_t, pthread_t, sockaddr, socklen_t, timespec};
 
 use crate::machine::{Machine, SPAWN_ON};
 use crate::scheduler::Thread;
@@ -221,17 +222,20 @@ unsafe extern "C" fn pthread_join(id: pthread_t, result: *mut *mut c_void) -> c_
 
 // --- disks and names ---
 
-/// Variadic like `syscall`. Only the id of the boot differs from the real files.
+/// Variadic like `syscall`. Only the id of the boot and the host name differ from the real files.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open64(path: *const c_char, flags: c_int, rights: c_uint) -> c_int {
     unsafe {
-        let is_boot_id = CStr::from_ptr(path) == c"/proc/sys/kernel/random/boot_id";
-        let Some(machine) = Machine::current().filter(|_| is_boot_id) else {
-            return glibc!(c"open64", fn(*const c_char, c_int, ...) -> c_int)(path, flags, rights);
+        let real = glibc!(c"open64", fn(*const c_char, c_int, ...) -> c_int);
+        let text = match (Machine::current(), CStr::from_ptr(path).to_bytes()) {
+            (Some(machine), b"/proc/sys/kernel/random/boot_id") => {
+                machine.boot.load(Ordering::Relaxed).to_string()
+            }
+            (Some(machine), b"/proc/sys/kernel/hostname") => machine.name().to_owned(),
+            _ => return real(path, flags, rights),
         };
-        let id = machine.boot.load(Ordering::Relaxed).to_string();
-        let file = libc::memfd_create(c"boot_id".as_ptr(), libc::MFD_CLOEXEC);
-        libc::pwrite(file, id.as_ptr().cast(), id.len(), 0);
+        let file = libc::memfd_create(c"simulated".as_ptr(), libc::MFD_CLOEXEC);
+        libc::pwrite(file, text.as_ptr().cast(), text.len(), 0);
         file
     }
 }
@@ -267,11 +271,11 @@ unsafe extern "C" fn getaddrinfo(
             return real(name, service, hints, list);
         };
         thread.sleep(dns::QUERY_TIME);
-        if dns::is_down() {
+        let Some(addresses) = dns::resolve(&CStr::from_ptr(name).to_string_lossy()) else {
             return libc::EAI_AGAIN;
-        }
+        };
         let mut end = list;
-        for address in dns::resolve(&CStr::from_ptr(name).to_string_lossy()) {
+        for address in addresses {
             let address = CString::new(address.to_string()).expect("an address has no null byte");
             assert_eq!(real(address.as_ptr(), service, hints, end), 0, "{address:?} is numeric");
             while !(*end).is_null() {
@@ -279,5 +283,44 @@ unsafe extern "C" fn getaddrinfo(
             }
         }
         if end == list { libc::EAI_NONAME } else { 0 }
+    }
+}
+
+// --- routes ---
+
+fn own_address() -> Option<IpAddr> {
+    Machine::current()?.address()
+}
+
+/// On a machine with an address, the socket of the system stays unconnected.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn connect(socket: c_int, to: *const sockaddr, length: socklen_t) -> c_int {
+    if own_address().is_some() {
+        return 0;
+    }
+    unsafe {
+        glibc!(c"connect", fn(c_int, *const sockaddr, socklen_t) -> c_int)(socket, to, length)
+    }
+}
+
+/// Programs learn the source of a route by connecting a socket, and then calling this.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getsockname(
+    socket: c_int,
+    result: *mut sockaddr,
+    length: *mut socklen_t,
+) -> c_int {
+    unsafe {
+        let real = glibc!(c"getsockname", fn(c_int, *mut sockaddr, *mut socklen_t) -> c_int);
+        let has_room = *length as usize >= mem::size_of::<libc::sockaddr_in>();
+        let code = real(socket, result, length);
+        if let Some(IpAddr::V4(own)) = own_address()
+            && code == 0
+            && has_room
+            && c_int::from((*result).sa_family) == libc::AF_INET
+        {
+            (*result.cast::<libc::sockaddr_in>()).sin_addr.s_addr = own.to_bits().to_be();
+        }
+        code
     }
 }

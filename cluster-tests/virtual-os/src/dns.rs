@@ -16,13 +16,20 @@ static IS_DOWN: AtomicBool = AtomicBool::new(false);
 
 struct Record {
     name: String,
-    addresses: Vec<IpAddr>,
+    /// `None` if the query fails.
+    addresses: Option<Vec<IpAddr>>,
     from: Duration,
 }
 
 /// After `lag`, the name resolves to these addresses.
 pub fn publish(name: &str, addresses: Vec<IpAddr>, lag: Duration) {
+    let addresses = Some(addresses);
     lock(&RECORDS).push(Record { name: name.to_owned(), addresses, from: now() + lag });
+}
+
+/// Until the name is published again, a query for it ends with a temporary failure (SERVFAIL).
+pub fn fail(name: &str) {
+    lock(&RECORDS).push(Record { name: name.to_owned(), addresses: None, from: now() });
 }
 
 /// While the name server is down, every query ends with a temporary failure.
@@ -30,12 +37,15 @@ pub fn set_down(is_down: bool) {
     IS_DOWN.store(is_down, Relaxed);
 }
 
-pub(crate) fn is_down() -> bool {
-    IS_DOWN.load(Relaxed)
-}
-
-pub(crate) fn resolve(name: &str) -> Vec<IpAddr> {
+/// `None` if the query fails, and no address if there is no such name.
+pub(crate) fn resolve(name: &str) -> Option<Vec<IpAddr>> {
+    if IS_DOWN.load(Relaxed) {
+        return None;
+    }
     let records = lock(&RECORDS);
     let latest = records.iter().rfind(|record| record.name == name && record.from <= now());
-    latest.map(|record| record.addresses.clone()).unwrap_or_default()
+    match latest {
+        Some(record) => record.addresses.clone(),
+        None => Some(Vec::new()),
+    }
 }

@@ -12,8 +12,8 @@
 //! dns         names and their addresses
 //! ```
 //!
-//! Computing takes no time. Sockets are not simulated, and a thread must not wait for one. The crate
-//! is empty on other systems than Linux with glibc.
+//! Computing takes no time. Sockets only show the route of a machine, and a thread must not wait for
+//! one. The crate is empty on other systems than Linux with glibc.
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 mod c_library;

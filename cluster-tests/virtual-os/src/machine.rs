@@ -1,9 +1,10 @@
 //! A group of threads with its own clocks and disk, which pauses or crashes as a whole.
 
 use std::cell::Cell;
-use std::sync::Mutex;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::disk::Disk;
@@ -24,6 +25,7 @@ thread_local! {
 #[derive(Debug, Default)]
 pub struct Machine {
     name: String,
+    address: OnceLock<IpAddr>,
     pub(crate) boot: AtomicU64,
     is_paused: AtomicBool,
     wall_ahead_ms: AtomicI64,
@@ -44,9 +46,19 @@ impl Machine {
         Thread::current().map(|thread| thread.machine)
     }
 
-    /// Its name in traces.
+    /// Its host name, and its name in traces.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Gives the machine its only address: the source of its route to everywhere.
+    pub fn set_address(&self, address: IpAddr) {
+        self.address.set(address).expect("a machine has one address");
+    }
+
+    /// `None` until it is set.
+    pub fn address(&self) -> Option<IpAddr> {
+        self.address.get().copied()
     }
 
     /// Starts a thread on this machine. The threads that it starts are on this machine too.

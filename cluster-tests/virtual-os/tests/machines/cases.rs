@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::net::ToSocketAddrs as _;
+use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::sleep;
@@ -18,6 +18,8 @@ pub(crate) fn run() -> io::Result<()> {
     only_a_suspend_stops_the_monotonic_clock();
     a_wall_clock_belongs_to_one_machine();
     a_name_changes_after_its_lag()?;
+    a_failing_name_differs_from_an_unknown_one();
+    a_machine_has_its_own_host_name_and_route()?;
     a_power_loss_leaves_what_was_synced()
 }
 
@@ -63,6 +65,29 @@ fn a_name_changes_after_its_lag() -> io::Result<()> {
     assert!("nodes.test:1".to_socket_addrs().is_err());
     sleep(HOUR);
     assert!("nodes.test:1".to_socket_addrs()?.map(|found| found.ip()).eq(addresses));
+    Ok(())
+}
+
+fn a_failing_name_differs_from_an_unknown_one() {
+    let error = |name: &str| name.to_socket_addrs().expect_err("it has no address").to_string();
+    dns::fail("stopped.test");
+    assert_ne!(error("stopped.test:1"), error("unknown.test:1"));
+    dns::publish("stopped.test", Vec::new(), Duration::ZERO);
+    assert_eq!(error("stopped.test:1"), error("unknown.test:1"));
+}
+
+fn a_machine_has_its_own_host_name_and_route() -> io::Result<()> {
+    let address = IpAddr::from([127, 0, 0, 9]);
+    let machine = Machine::new("a");
+    machine.set_address(address);
+    assert_eq!(on(machine, || fs::read_to_string("/proc/sys/kernel/hostname"))?, "a");
+    let peer = UdpSocket::bind("127.0.0.1:0")?;
+    let source = on(machine, move || {
+        let socket = UdpSocket::bind("127.0.0.1:0")?;
+        socket.connect(peer.local_addr()?)?;
+        socket.local_addr()
+    })?;
+    assert_eq!(source.ip(), address);
     Ok(())
 }
 
