@@ -65,6 +65,7 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("replicas", |workspace| cargo(workspace, "x simulate --seeds 20")),
     ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
     ("slips", |workspace| cargo(workspace, "x simulate slips --seeds 300")),
+    ("deployments", |workspace| cargo(workspace, "x simulate deployments --seeds 300")),
     ("flood", |workspace| {
         cargo(workspace, "test --release -p replica-sim --test simulator five_million -- --ignored")
     }),

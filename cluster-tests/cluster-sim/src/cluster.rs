@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -16,15 +17,15 @@ use test_support::client::{Client, RequestError, Response};
 use test_support::program::node_name;
 use test_support::wait::wait_for_within;
 use tracing::info;
-use virtual_os::{DiskImage, Machine, dns};
+use virtual_os::{DiskImage, Machine};
 
-use crate::network::{Network, address_of, both_ways};
+use crate::name_server::{DNS_NAME, Entry, NameServer};
+use crate::network::{LOOPBACK, Network, ROUTED, address_of, both_ways};
 use crate::process::{App, Process};
 
-const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
+pub(crate) use crate::name_server::Listing;
 
-/// Lists the nodes that run.
-const DNS_NAME: &str = "nodes.test";
+const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
 
 /// `cluster.return_within`. It is shorter than the default, so that many runs outlast it.
 pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(30);
@@ -75,15 +76,6 @@ pub(crate) enum End {
     PowerLoss,
 }
 
-/// Which of the running nodes the DNS name lists.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Listing {
-    #[default]
-    All,
-    Oldest,
-    Nobody,
-}
-
 /// As a value of [`Host::settings`], this removes the key.
 pub(crate) const UNSET: &str = "";
 
@@ -100,6 +92,7 @@ pub(crate) struct Host {
     pub(crate) is_disk_full: bool,
     pub(crate) sync_time: Duration,
     pub(crate) wall_ahead_ms: i64,
+    has_passed_probe: bool,
     boots: u64,
     starts: usize,
     process: Option<Arc<Process>>,
@@ -119,7 +112,9 @@ pub(crate) struct Cluster {
     pub(crate) seed: u64,
     pub(crate) network: &'static Network,
     pub(crate) dns_lag: Mutex<Duration>,
-    listing: Mutex<Listing>,
+    pub(crate) name_server: Mutex<NameServer>,
+    /// See [`listen_on_all_addresses`](Self::listen_on_all_addresses).
+    listens_on_all: AtomicBool,
     /// The configuration of the next processes, with values in TOML.
     settings: Mutex<BTreeMap<&'static str, String>>,
     hosts: Mutex<BTreeMap<usize, Host>>,
@@ -130,7 +125,8 @@ impl Cluster {
         let cluster = Self {
             mode,
             seed,
-            listing: Mutex::default(),
+            name_server: Mutex::default(),
+            listens_on_all: AtomicBool::new(false),
             network: Network::start(),
             dns_lag: Mutex::default(),
             settings: Mutex::default(),
@@ -159,8 +155,25 @@ impl Cluster {
     }
 
     pub(crate) fn set_listing(&self, listing: Listing) {
-        *self.listing.lock() = listing;
+        self.name_server.lock().listing = listing;
         self.publish_names();
+    }
+
+    /// Brings DNS up to date with the readiness of the nodes, and with the time.
+    pub(crate) fn refresh_names(&self) {
+        if self.name_server.lock().listing == Listing::Ready {
+            for node in self.running() {
+                let is_ready = self.is_ready(node);
+                self.host(node, |host| host.has_passed_probe = is_ready);
+            }
+        }
+        self.publish_names();
+    }
+
+    /// As by default, `node.listen` is a wildcard, and each node must find out its own address. Call
+    /// this first, because the machines get other addresses: nodes distrust those of loopback.
+    pub(crate) fn listen_on_all_addresses(&self) {
+        self.listens_on_all.store(true, Relaxed);
     }
 
     /// The first nodes are fixed members, instead of finding each other.
@@ -216,7 +229,12 @@ impl Cluster {
         };
         info!("{name} starts at {}", self.address(node));
         self.set("node.name", &name);
-        self.set("node.listen", self.address(node).to_string());
+        let address = self.address(node);
+        if self.listens_on_all.load(Relaxed) {
+            self.set("node.listen", format!("0.0.0.0:{}", address.port()));
+        } else {
+            self.set("node.listen", address.to_string());
+        }
         let line = |(key, value)| format!("{key} = {value}\n");
         let mut settings = self.settings.lock().clone();
         settings.extend(self.host(node, |host| host.settings.clone()));
@@ -227,6 +245,7 @@ impl Cluster {
             host.starts += 1;
             let folder = PathBuf::from(format!("{name}.{}", host.starts));
             let machine = Machine::new(&name);
+            machine.set_address(address.ip());
             machine.mount(&folder, &host.disk)?;
             let config = Config::from_toml(&toml, folder)?;
             // Inside the process, a missing file would end the whole run.
@@ -263,7 +282,10 @@ impl Cluster {
                 host.disk = disk;
                 host.boots += u64::from(end == End::PowerLoss);
                 host.process = None;
+                host.has_passed_probe = false;
             });
+            let ip = self.address(node).ip();
+            self.name_server.lock().handle_end(ip);
         }
         self.publish_names();
         Ok(())
@@ -286,6 +308,12 @@ impl Cluster {
 
     pub(crate) fn status(&self, node: usize) -> Result<Status> {
         self.call(node, async |app| app.replica.status())
+    }
+
+    /// The name of each running node, and the text of its `/health`.
+    pub(crate) fn healths(&self) -> Vec<(String, String)> {
+        let statuses = self.running().into_iter().flat_map(|node| self.status(node));
+        statuses.map(|status| (status.name, status.health)).collect()
     }
 
     /// True if `/health` answers 200.
@@ -331,18 +359,23 @@ impl Cluster {
     }
 
     pub(crate) fn address(&self, node: usize) -> SocketAddr {
-        address_of(node, self.host(node, |host| host.moves))
+        let subnet = if self.listens_on_all.load(Relaxed) { ROUTED } else { LOOPBACK };
+        address_of(subnet, node, self.host(node, |host| host.moves))
     }
 
     fn publish_names(&self) {
-        let mut nodes = self.running();
-        match *self.listing.lock() {
-            Listing::All => {}
-            Listing::Oldest => nodes.truncate(1),
-            Listing::Nobody => nodes.clear(),
+        let nodes = Vec::from_iter(self.hosts.lock().keys().copied());
+        let mut entries = Vec::new();
+        for node in nodes {
+            let ip = self.address(node).ip();
+            entries.push(self.host(node, |host| Entry {
+                node,
+                ip,
+                is_running: host.process.is_some(),
+                is_ready: host.has_passed_probe,
+            }));
         }
-        let addresses = nodes.into_iter().map(|node| self.address(node).ip());
-        dns::publish(DNS_NAME, addresses.collect(), *self.dns_lag.lock());
+        self.name_server.lock().publish(&entries, *self.dns_lag.lock());
     }
 }
 

@@ -24,6 +24,12 @@ const LONG_HEADER: u8 = 0x80;
 /// Where nodes listen.
 const PORT: u16 = 7001;
 
+/// How the addresses of most runs begin.
+pub(crate) const LOOPBACK: [u8; 2] = [127, 1];
+
+/// Addresses that are reserved for tests (RFC 2544). Nodes take them for those of a real network.
+pub(crate) const ROUTED: [u8; 2] = [198, 18];
+
 /// The quality of each direction between two nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
@@ -84,8 +90,8 @@ struct Datagram {
 }
 
 /// The address of a node after it has moved this often.
-pub(crate) fn address_of(node: usize, moves: u8) -> SocketAddr {
-    ([127, 1, moves, node as u8 + 1], PORT).into()
+pub(crate) fn address_of(subnet: [u8; 2], node: usize, moves: u8) -> SocketAddr {
+    ([subnet[0], subnet[1], moves, node as u8 + 1], PORT).into()
 }
 
 /// All directions between two groups of nodes.
@@ -206,17 +212,21 @@ impl Network {
 }
 
 impl simulation::Network for Network {
-    fn bind(&'static self, address: SocketAddr) -> Arc<dyn AsyncUdpSocket> {
-        let socket = Arc::new(Socket::new(self, address));
+    fn bind(&'static self, bound: SocketAddr) -> Arc<dyn AsyncUdpSocket> {
+        let mut address = bound;
+        if bound.ip().is_unspecified() {
+            address.set_ip(own_machine().address().expect("each node has an address"));
+        }
+        let socket = Arc::new(Socket::new(self, bound, address));
         let mut state = self.state.lock();
         state.hosts.insert(address, Arc::downgrade(&socket));
-        state.node_of_machine.insert(own_machine(), node_at(address));
+        state.node_of_machine.insert(own_machine().name(), node_at(address));
         socket
     }
 
     fn refuses(&self, address: SocketAddr) -> bool {
         let state = self.state.lock();
-        let from = state.node_of_machine[own_machine()];
+        let from = state.node_of_machine[own_machine().name()];
         let to = node_at(address);
         let is_cut = state.cuts.contains(&(from, to)) || state.cuts.contains(&(to, from));
         let is_on = state.hosts.keys().any(|host| host.ip() == address.ip());
@@ -225,8 +235,8 @@ impl simulation::Network for Network {
     }
 }
 
-fn own_machine() -> &'static str {
-    Machine::current().expect("replicas run in the simulation").name()
+fn own_machine() -> &'static Machine {
+    Machine::current().expect("replicas run in the simulation")
 }
 
 impl State {

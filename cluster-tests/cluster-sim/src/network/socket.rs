@@ -18,14 +18,16 @@ const WAITING_MAX: usize = 2_048;
 
 pub(super) struct Socket {
     network: &'static Network,
+    /// `address`, or a wildcard.
+    bound: SocketAddr,
     address: SocketAddr,
     waiting: Mutex<VecDeque<Datagram>>,
     reader: Mutex<Option<Waker>>,
 }
 
 impl Socket {
-    pub(super) fn new(network: &'static Network, address: SocketAddr) -> Self {
-        Self { network, address, waiting: Mutex::default(), reader: Mutex::default() }
+    pub(super) fn new(network: &'static Network, bound: SocketAddr, address: SocketAddr) -> Self {
+        Self { network, bound, address, waiting: Mutex::default(), reader: Mutex::default() }
     }
 
     pub(super) fn receive(&self, datagram: Datagram) {
@@ -59,12 +61,13 @@ impl AsyncUdpSocket for Socket {
         };
         let len = bytes.len();
         buffers[0][..len].copy_from_slice(&bytes);
-        meta[0] = RecvMeta { addr: from, len, stride: len, ..RecvMeta::default() };
+        let dst_ip = Some(self.address.ip());
+        meta[0] = RecvMeta { addr: from, dst_ip, len, stride: len, ..RecvMeta::default() };
         Poll::Ready(Ok(1))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
+        Ok(self.bound)
     }
 
     /// So quinn searches for the MTU.

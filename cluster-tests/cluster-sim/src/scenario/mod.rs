@@ -30,7 +30,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::cluster::Cluster;
-use crate::{slips, storm};
+use crate::{deployments, slips, storm};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
@@ -41,6 +41,7 @@ pub(crate) struct Scenario {
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "storm", run: storm::run },
     Scenario { name: "slips", run: slips::run },
+    Scenario { name: "deployments", run: deployments::run },
     Scenario { name: "calm", run: under_load::calm },
     Scenario { name: "bad-links", run: under_load::bad_links },
     Scenario { name: "one-way", run: under_load::one_way },

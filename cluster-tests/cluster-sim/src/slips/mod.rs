@@ -7,9 +7,7 @@
 //! Consecutive seeds take the slips in turn: first rolled out to all nodes, then on one node.
 
 mod dangers;
-mod orchestrator;
 mod table;
-mod visitors;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -20,10 +18,9 @@ use virtual_os::dns;
 
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, Mode, RETURN_WITHIN};
 use crate::network::both_ways;
+use crate::orchestrator::{Kind, Orchestrator, Revision, Strategy, fill};
 use crate::scenario::{SECOND, one_of};
-use orchestrator::{Orchestrator, Revision, Strategy};
 use table::{Outage, SLIPS, SMALL_MEMORY, Slip};
-use visitors::{Kind, fill};
 
 /// A slip stays at least this long: more than `limits.repair_interval`.
 const SLIP_TIME: Duration = Duration::from_secs(12);
@@ -78,6 +75,15 @@ impl Setup {
         Self { nodes, replaced, strategy, has_dns: needs_dns || fastrand::bool(), has_logs }
     }
 
+    /// True if a node must not start with this slip.
+    fn refuses(self, slip: Slip) -> bool {
+        if let Slip::Deploy(settings, _) = slip {
+            // Several fixed members cannot keep session logs.
+            return self.has_logs && settings[0].0 == "cluster.members";
+        }
+        matches!(slip, Slip::Invalid(_))
+    }
+
     fn form(self, cluster: &Cluster, slip: Slip) -> Result<()> {
         if !self.has_dns {
             cluster.set_seeds(0..self.nodes);
@@ -107,8 +113,9 @@ impl Setup {
 
 fn make_and_take_back(cluster: &Cluster, slip: Slip, setup: Setup) -> Result<()> {
     setup.form(cluster, slip)?;
-    let mut operator =
-        Operator { cluster, setup, orchestrator: Orchestrator::new(cluster, setup.strategy)? };
+    let mut orchestrator = Orchestrator::new(cluster, setup.strategy);
+    orchestrator.visitors.arrive()?;
+    let mut operator = Operator { cluster, setup, orchestrator };
     match slip {
         Slip::Deploy(settings, asks) => operator.deploy(Revision { number: 2, settings, asks })?,
         Slip::Invalid(settings) => operator.deploy(Revision { settings, ..Revision::SECOND })?,
@@ -122,7 +129,7 @@ fn make_and_take_back(cluster: &Cluster, slip: Slip, setup: Setup) -> Result<()>
         Slip::ScaleWithoutRoom => operator.scale_without_room()?,
     }
     let is_refused = operator.orchestrator.has_failed_start;
-    ensure!(is_refused == matches!(slip, Slip::Invalid(_)), "the start is refused: {is_refused}");
+    ensure!(is_refused == setup.refuses(slip), "the start is refused: {is_refused}");
     operator.check_all_is_well()
 }
 
@@ -164,14 +171,14 @@ impl Operator<'_> {
         self.cluster.network.cut(both_ways(&[0, 1], &[2, 3]));
         sleep(RETURN_WITHIN + REPORTED_WITHIN);
         let ready = self.orchestrator.ready_nodes();
-        ensure!(ready.len() == self.setup.nodes, "not all serve: {:?}", healths(self.cluster));
+        ensure!(ready.len() == self.setup.nodes, "not all serve: {:?}", self.cluster.healths());
         dangers::check_reported(self.cluster, &ready)?;
         self.cluster.partition(&[]);
         self.cluster.await_health(HEALS_WITHIN)
     }
 
     fn delete_node(&mut self) -> Result<()> {
-        self.orchestrator.delete(1, one_of([End::Sigkill, End::PowerLoss]))?;
+        self.orchestrator.delete(&[1], one_of([End::Sigkill, End::PowerLoss]))?;
         // Other scenarios check the requests of the seconds after a crash.
         self.cluster.await_health(HEALS_WITHIN)?;
         self.orchestrator.serve(REPORTED_WITHIN, || false)?;
@@ -219,28 +226,22 @@ impl Operator<'_> {
             let is_forced = self.orchestrator.visitors.is_memory_short;
             ensure!(evicted == 0 || is_forced, "a node has evicted {evicted} signed-in users");
         }
-        info!("the operator sees {:?}", healths(self.cluster));
+        info!("the operator sees {:?}", self.cluster.healths());
         dangers::check_reported(self.cluster, &self.orchestrator.ready_nodes())
     }
 
     fn finish_rollout(&mut self, revision: Revision, count: usize) -> Result<()> {
         let is_done = self.orchestrator.roll_out(revision, count)?;
-        ensure!(is_done, "without the slip, the rollout stalls: {:?}", healths(self.cluster));
+        ensure!(is_done, "without the slip, the rollout stalls: {:?}", self.cluster.healths());
         Ok(())
     }
 
     fn check_all_is_well(&mut self) -> Result<()> {
         let cluster = self.cluster;
-        let are_ok = || healths(cluster).iter().all(|(_, health)| health == "ok");
+        let are_ok = || cluster.healths().iter().all(|(_, health)| health == "ok");
         let are_ok = self.orchestrator.serve(RETURN_WITHIN + HEALS_WITHIN, are_ok)?;
-        ensure!(are_ok, "without the slip, the nodes say {:?}", healths(cluster));
+        ensure!(are_ok, "without the slip, the nodes say {:?}", cluster.healths());
         cluster.await_health(HEALS_WITHIN)?;
         cluster.running().into_iter().try_for_each(|node| self.orchestrator.visitors.check_on(node))
     }
-}
-
-/// The name of each running node, and the text of its `/health`.
-fn healths(cluster: &Cluster) -> Vec<(String, String)> {
-    let statuses = cluster.running().into_iter().flat_map(|node| cluster.status(node));
-    statuses.map(|status| (status.name, status.health)).collect()
 }

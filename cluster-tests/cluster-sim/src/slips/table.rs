@@ -4,9 +4,7 @@ use anyhow::{Result, ensure};
 use replica::Config;
 
 use crate::cluster::UNSET;
-
-/// Keys with values in TOML. The orchestrator fills in `{ip}`, `{members}` and `{other mode}`.
-pub(super) type Settings = &'static [(&'static str, &'static str)];
+use crate::orchestrator::{Asks, Settings};
 
 const NEW_SECRET: &str = "'c47e02b9d1a8f6355e90ab17c3d24f68e1b5790a4c8d3f26b7e9015da2c6f483'";
 
@@ -38,23 +36,6 @@ pub(super) enum Outage {
     StaleName,
     /// New nodes cannot reach the old ones.
     Firewall,
-}
-
-/// What a setting asks to happen to visitors. They may notice nothing else.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asks {
-    Nothing,
-    /// Sessions that begin on a node with the setting end early.
-    ShortSessions,
-    /// Once all nodes have the setting, users lose their older device.
-    OneDevice,
-    /// A node with the setting refuses to let large sessions grow. In `primary-backup` that
-    /// includes the writes that other nodes forward to it.
-    SmallSessions,
-    /// A node with the setting refuses writes while it is the only member.
-    SecondCopy,
-    /// A node with the setting does not read the cookies of the other nodes.
-    OtherCookies,
 }
 
 const fn deploy(settings: Settings) -> Slip {

@@ -1,5 +1,7 @@
 //! Replaces and scales nodes, and sends visitors to them. Of a node it knows only `/health`.
 
+mod visitors;
+
 use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,10 +11,11 @@ use replica::config::ConfigError;
 use test_support::addresses::Nodes as _;
 use tracing::info;
 
-use super::table::{Asks, Settings};
-use super::visitors::{Kind, Visitors};
 use crate::cluster::{Cluster, End, RETURN_WITHIN};
 use crate::scenario::shuffled;
+use visitors::Visitors;
+
+pub(crate) use visitors::{Asks, Kind, fill};
 
 /// Between two probes. After each, one visitor comes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,65 +26,72 @@ const STALLED_AFTER: Duration = Duration::from_secs(RETURN_WITHIN.as_secs() + 15
 /// From SIGTERM to SIGKILL, as in Docker.
 const GRACE: Duration = Duration::from_secs(10);
 
+/// Keys with values in TOML. The orchestrator fills in `{ip}`, `{members}` and `{other mode}`.
+pub(crate) type Settings = &'static [(&'static str, &'static str)];
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Strategy {
+pub(crate) enum Strategy {
     /// A node with a new name, address and disk becomes ready, and then an old one stops.
     Surge,
     /// A node stops, and starts again with its name, address and disk.
     InPlace,
+    /// A node stops, and starts again with its name and disk at a new address, as in a StatefulSet.
+    NewAddress,
 }
 
 /// One version of the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Revision {
-    pub(super) number: u8,
-    pub(super) settings: Settings,
-    pub(super) asks: Asks,
+pub(crate) struct Revision {
+    pub(crate) number: u8,
+    pub(crate) settings: Settings,
+    pub(crate) asks: Asks,
 }
 
 impl Revision {
-    pub(super) const FIRST: Self = Self { number: 1, settings: &[], asks: Asks::Nothing };
-    pub(super) const SECOND: Self = Self { number: 2, ..Self::FIRST };
+    pub(crate) const FIRST: Self = Self { number: 1, settings: &[], asks: Asks::Nothing };
+    pub(crate) const SECOND: Self = Self { number: 2, ..Self::FIRST };
 }
 
-pub(super) struct Orchestrator<'a> {
+pub(crate) struct Orchestrator<'a> {
     cluster: &'a Cluster,
     strategy: Strategy,
     replicas: usize,
     /// The nodes that should run. One with invalid settings does not.
     nodes: BTreeMap<usize, Revision>,
-    pub(super) visitors: Visitors<'a>,
+    pub(crate) visitors: Visitors<'a>,
+    /// How long a node may take to become ready.
+    pub(crate) stalled_after: Duration,
     /// A firewall cuts each new node off from the nodes of other revisions.
-    pub(super) separates_revisions: bool,
+    pub(crate) separates_revisions: bool,
     /// A node has refused its settings.
-    pub(super) has_failed_start: bool,
+    pub(crate) has_failed_start: bool,
 }
 
 impl<'a> Orchestrator<'a> {
     /// Takes over the running nodes.
-    pub(super) fn new(cluster: &'a Cluster, strategy: Strategy) -> Result<Self> {
+    pub(crate) fn new(cluster: &'a Cluster, strategy: Strategy) -> Self {
         let nodes: BTreeMap<_, _> =
             cluster.running().into_iter().map(|node| (node, Revision::FIRST)).collect();
-        let visitors = Visitors::arrive(cluster)?;
         let replicas = nodes.len();
-        Ok(Self {
+        Self {
             cluster,
             strategy,
             replicas,
             nodes,
-            visitors,
+            visitors: Visitors::new(cluster),
+            stalled_after: STALLED_AFTER,
             separates_revisions: false,
             has_failed_start: false,
-        })
+        }
     }
 
-    pub(super) fn ready_nodes(&self) -> Vec<usize> {
+    pub(crate) fn ready_nodes(&self) -> Vec<usize> {
         self.nodes.keys().copied().filter(|node| self.cluster.is_ready(*node)).collect()
     }
 
     /// Replaces one node after another, until `count` have this revision. Returns false if the
     /// rollout stalls; a further call continues it.
-    pub(super) fn roll_out(&mut self, revision: Revision, count: usize) -> Result<bool> {
+    pub(crate) fn roll_out(&mut self, revision: Revision, count: usize) -> Result<bool> {
         let cluster = self.cluster;
         loop {
             let (updated, outdated): (Vec<usize>, Vec<usize>) =
@@ -105,46 +115,62 @@ impl<'a> Orchestrator<'a> {
                 self.visitors.allow_end_of(Kind::OlderDevice);
             }
             self.stop(&[old])?;
-            if self.strategy == Strategy::InPlace {
+            if self.strategy != Strategy::Surge {
                 self.start(old, revision)?;
             }
         }
     }
 
+    /// Starts or stops all the nodes at once, and waits until the new ones are ready.
+    pub(crate) fn scale(&mut self, replicas: usize) -> Result<()> {
+        self.set_replicas(replicas)?;
+        let nodes = Vec::from_iter(self.nodes.keys().copied());
+        let are_ready = self.await_ready(&nodes)?;
+        ensure!(
+            are_ready,
+            "not all of {replicas} nodes become ready: {:?}",
+            self.cluster.healths()
+        );
+        Ok(())
+    }
+
     /// Starts or stops all the nodes at once.
-    pub(super) fn scale(&mut self, replicas: usize) -> Result<()> {
+    pub(crate) fn set_replicas(&mut self, replicas: usize) -> Result<()> {
         self.replicas = replicas;
         self.stop(&Vec::from_iter(self.nodes.keys().copied().skip(replicas)))?;
         while self.nodes.len() < replicas {
             let node = match self.strategy {
                 Strategy::Surge => self.cluster.node_count(),
-                Strategy::InPlace => self.nodes.len(),
+                Strategy::InPlace | Strategy::NewAddress => {
+                    let unused = (0..replicas).find(|node| !self.nodes.contains_key(node));
+                    unused.expect("there are fewer nodes than replicas")
+                }
             };
             self.start(node, Revision::FIRST)?;
         }
-        let nodes = Vec::from_iter(self.nodes.keys().copied());
-        ensure!(self.await_ready(&nodes)?, "not all of {replicas} nodes become ready");
         Ok(())
     }
 
-    pub(super) fn delete(&mut self, node: usize, end: End) -> Result<()> {
-        self.nodes.remove(&node);
-        self.cluster.end(&[node], end)
+    pub(crate) fn delete(&mut self, nodes: &[usize], end: End) -> Result<()> {
+        self.nodes.retain(|node, _| !nodes.contains(node));
+        self.cluster.end(nodes, end)
     }
 
     /// Sends visitors until `is_done`, or for `limit`. Returns whether it is done.
-    pub(super) fn serve(&mut self, limit: Duration, is_done: impl Fn() -> bool) -> Result<bool> {
+    pub(crate) fn serve(&mut self, limit: Duration, is_done: impl Fn() -> bool) -> Result<bool> {
         let began = Instant::now();
         while began.elapsed() < limit {
             if is_done() {
                 return Ok(true);
             }
             sleep(PROBE_INTERVAL);
+            self.cluster.refresh_names();
             let mut nodes = shuffled(self.nodes.keys().copied()).into_iter();
-            let Some(node) = nodes.find(|node| self.cluster.is_ready(*node)) else {
-                bail!("no node is ready: {:?}", super::healths(self.cluster));
-            };
-            self.visitors.visit(node, self.nodes[&node].asks)?;
+            match nodes.find(|node| self.cluster.is_ready(*node)) {
+                Some(node) => self.visitors.visit(node, self.nodes[&node].asks)?,
+                None if self.visitors.is_disturbed() => {}
+                None => bail!("no node is ready: {:?}", self.cluster.healths()),
+            }
         }
         Ok(false)
     }
@@ -153,14 +179,20 @@ impl<'a> Orchestrator<'a> {
         let cluster = self.cluster;
         let running = cluster.running();
         // A process that has refused its settings would do so again.
-        let limit =
-            if nodes.iter().all(|node| running.contains(node)) { STALLED_AFTER } else { GRACE };
+        let limit = if nodes.iter().all(|node| running.contains(node)) {
+            self.stalled_after
+        } else {
+            GRACE
+        };
         self.serve(limit, || nodes.iter().all(|node| cluster.is_ready(*node)))
     }
 
-    fn start(&mut self, node: usize, revision: Revision) -> Result<()> {
+    pub(crate) fn start(&mut self, node: usize, revision: Revision) -> Result<()> {
         self.nodes.insert(node, revision);
         self.visitors.has_size_limit |= revision.asks == Asks::SmallSessions;
+        if self.strategy == Strategy::NewAddress {
+            self.cluster.host(node, |host| host.moves += 1);
+        }
         let mut settings = Vec::new();
         for &(key, value) in revision.settings {
             settings.push((key, self.fill_in(value, node)));

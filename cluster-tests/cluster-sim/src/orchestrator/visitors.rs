@@ -6,7 +6,6 @@ use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar, Response};
 use test_support::program::node_name;
 
-use super::table::Asks;
 use crate::cluster::{Cluster, Mode};
 
 /// Each has two devices.
@@ -19,8 +18,25 @@ const CART_BYTES: usize = 1_200;
 
 const NOTE: Register<String> = Register::new("note");
 
+/// What a setting asks to happen to visitors. They may notice nothing else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Asks {
+    Nothing,
+    /// Sessions that begin on a node with the setting end early.
+    ShortSessions,
+    /// Once all nodes have the setting, users lose their older device.
+    OneDevice,
+    /// A node with the setting refuses to let large sessions grow. In `primary-backup` that
+    /// includes the writes that other nodes forward to it.
+    SmallSessions,
+    /// A node with the setting refuses writes while it is the only member.
+    SecondCopy,
+    /// A node with the setting does not read the cookies of the other nodes.
+    OtherCookies,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
     Anonymous,
     OlderDevice,
     NewestDevice,
@@ -30,6 +46,8 @@ pub(super) enum Kind {
 enum Expected {
     Alive,
     AliveOrEnded,
+    /// Signed out during a disturbance. Nodes that have not met yet may still serve the session (P3).
+    Ending,
     Ended,
 }
 
@@ -41,22 +59,34 @@ struct Visitor {
     counts_confirmed: u64,
 }
 
-pub(super) struct Visitors<'a> {
+pub(crate) struct Visitors<'a> {
     cluster: &'a Cluster,
     all: Vec<Visitor>,
     /// While the sessions do not fit, nodes may refuse requests for that reason.
-    pub(super) is_memory_short: bool,
+    pub(crate) is_memory_short: bool,
     /// Some node has started with [`Asks::SmallSessions`].
-    pub(super) has_size_limit: bool,
+    pub(crate) has_size_limit: bool,
+    /// See [`begin_disturbance`](Self::begin_disturbance).
+    is_disturbed: bool,
 }
 
 impl<'a> Visitors<'a> {
-    pub(super) fn arrive(cluster: &'a Cluster) -> Result<Self> {
-        let mut visitors =
-            Self { cluster, all: Vec::new(), is_memory_short: false, has_size_limit: false };
+    pub(super) const fn new(cluster: &'a Cluster) -> Self {
+        Self {
+            cluster,
+            all: Vec::new(),
+            is_memory_short: false,
+            has_size_limit: false,
+            is_disturbed: false,
+        }
+    }
+
+    /// The first visitors come to the running nodes, and two of them sign out.
+    pub(crate) fn arrive(&mut self) -> Result<()> {
+        let cluster = self.cluster;
         for kind in [Kind::OlderDevice, Kind::NewestDevice] {
             for user in 0..USERS {
-                visitors.sign_in(cluster.any_running(), Asks::Nothing, user, kind)?;
+                self.sign_in(cluster.any_running(), Asks::Nothing, user, kind)?;
             }
         }
         for _ in 0..ANONYMOUS {
@@ -68,16 +98,19 @@ impl<'a> Visitors<'a> {
             })??;
             let mut jar = CookieJar::default();
             jar.apply(&format!("session={}", id.to_cookie()));
-            visitors.add(Kind::Anonymous, jar, Expected::Alive);
+            self.add(Kind::Anonymous, jar, Expected::Alive);
         }
         for number in 0..2 {
-            visitors.request(number, cluster.any_running(), Asks::Nothing, "/logout")?;
+            self.request(number, cluster.any_running(), Asks::Nothing, "/logout")?;
         }
-        Ok(visitors)
+        Ok(())
     }
 
     /// One request of any visitor, to a node whose settings ask for `asks`.
     pub(super) fn visit(&mut self, node: usize, asks: Asks) -> Result<()> {
+        if self.all.is_empty() {
+            return Ok(());
+        }
         let number = fastrand::usize(..self.all.len());
         if asks == Asks::OtherCookies {
             // The node sees a stranger. The cookies must still work on the other nodes.
@@ -94,8 +127,8 @@ impl<'a> Visitors<'a> {
         }
     }
 
-    /// After the slip: a new user signs in and writes on this node, and every visitor reads.
-    pub(super) fn check_on(&mut self, node: usize) -> Result<()> {
+    /// When all is well: a new user signs in and writes on this node, and every visitor reads.
+    pub(crate) fn check_on(&mut self, node: usize) -> Result<()> {
         self.is_memory_short = false;
         self.has_size_limit = false;
         let newcomer = self.all.len();
@@ -105,12 +138,53 @@ impl<'a> Visitors<'a> {
             .try_for_each(|number| self.request(number, node, Asks::Nothing, "/count"))
     }
 
-    pub(super) fn allow_end_of(&mut self, kind: Kind) {
+    pub(crate) fn allow_end_of(&mut self, kind: Kind) {
         for visitor in &mut self.all {
             if visitor.kind == kind && visitor.expected == Expected::Alive {
                 visitor.expected = Expected::AliveOrEnded;
             }
         }
+    }
+
+    /// Sessions and their writes may be gone for good. Logouts must hold.
+    pub(crate) fn allow_loss(&mut self) {
+        for visitor in &mut self.all {
+            visitor.counts_confirmed = 0;
+            if visitor.expected == Expected::Alive {
+                visitor.expected = Expected::AliveOrEnded;
+            }
+        }
+    }
+
+    /// From now on, no node needs to be ready, and any visitor may get 503 or count as signed out.
+    /// Earlier logouts must hold.
+    pub(crate) const fn begin_disturbance(&mut self) {
+        self.is_disturbed = true;
+    }
+
+    /// From now on, the sessions must be back, and the logouts of the disturbance must hold too.
+    pub(crate) fn end_disturbance(&mut self) {
+        self.is_disturbed = false;
+        for visitor in &mut self.all {
+            if visitor.expected == Expected::Ending {
+                visitor.expected = Expected::Ended;
+            }
+        }
+    }
+
+    pub(super) const fn is_disturbed(&self) -> bool {
+        self.is_disturbed
+    }
+
+    /// True if some visitor gets 503 from this node.
+    pub(crate) fn is_any_refused_by(&self, node: usize) -> Result<bool> {
+        for visitor in &self.all {
+            let mut client = Client::with_jar(visitor.jar.clone());
+            if self.cluster.get(&mut client, node, "/count")?.status == 503 {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn add(&mut self, kind: Kind, jar: CookieJar, expected: Expected) {
@@ -140,8 +214,9 @@ impl<'a> Visitors<'a> {
         let Visitor { kind, expected, .. } = *visitor;
         visitor.counts_sent += u64::from(path == "/incr");
         let is_right = match (response.status, path) {
-            (401, _) => expected != Expected::Alive,
             (200, _) if expected == Expected::Ended => false,
+            _ if self.is_disturbed => visitor.record_disturbed(path, response.status, client.jar),
+            (401, _) => expected != Expected::Alive,
             (200, "/logout") => {
                 visitor.expected = Expected::Ended;
                 true
@@ -169,10 +244,33 @@ impl<'a> Visitors<'a> {
         match response.status {
             413 if self.cluster.mode == Mode::PrimaryBackup => self.has_size_limit,
             413 => asks == Asks::SmallSessions,
+            503 if self.is_disturbed => true,
             503 if asks == Asks::SecondCopy => self.cluster.running().len() <= 2,
             503 => self.is_memory_short && response.body.contains("memory"),
             _ => false,
         }
+    }
+}
+
+impl Visitor {
+    /// Takes note of a response during a disturbance. Returns false if its status is wrong even then.
+    fn record_disturbed(&mut self, path: &str, status: u16, jar: CookieJar) -> bool {
+        match (status, path) {
+            // After 401 a user believes to be signed out too.
+            (200 | 401, "/logout") if self.expected != Expected::Ended => {
+                self.expected = Expected::Ending;
+            }
+            (503, "/logout") if self.expected == Expected::Alive => {
+                self.expected = Expected::AliveOrEnded;
+            }
+            (200, _) => {
+                self.jar = jar;
+                self.counts_confirmed += u64::from(path == "/incr");
+            }
+            (401 | 503, _) => {}
+            _ => return false,
+        }
+        true
     }
 }
 
@@ -183,7 +281,7 @@ fn describe(cluster: &Cluster, node: usize, response: &Response) -> Result<Strin
 }
 
 /// Users sign in and go away, until the first node holds this many bytes.
-pub(super) fn fill(cluster: &Cluster, bytes: usize) -> Result<()> {
+pub(crate) fn fill(cluster: &Cluster, bytes: usize) -> Result<()> {
     // Each of the 16 shards has its own part of the limit. With a few large sessions, chance would
     // fill one shard while the node is half empty.
     const SESSIONS: usize = 1_000;
