@@ -8,6 +8,7 @@ readonly SIDECAR=sidecar.enabled=true,sidecar.image=replica-node:1
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 failures=0
+echo "image: my-service:1" >"$scratch/image.yaml"
 
 fail() {
     echo "FAILED: $1" >&2
@@ -15,7 +16,7 @@ fail() {
 }
 
 render() {
-    helm template "${RELEASE:-my-service}" configs/helm --set=image=my-service:1 "$@"
+    helm template "${RELEASE:-my-service}" configs/helm --values="$scratch/image.yaml" "$@"
 }
 
 # refuses VALUES WORDS
@@ -39,10 +40,30 @@ omits() {
     ! grep -qF -- "$2" "$scratch/objects" || fail "$1 renders \"$2\""
 }
 
+# with YAML [HELM_ARGUMENT…]: renders a file of values into one line, for `has` and `lacks`.
+with() {
+    values=$1
+    echo "$values" >"$scratch/values.yaml"
+    render --values="$scratch/values.yaml" "${@:2}" | flatten
+}
+
+flatten() {
+    grep -v '^ *#' | tr -s ' \n' ' ' >"$scratch/objects"
+}
+
+has() {
+    grep -qF -- "$1" "$scratch/objects" || fail "$values does not render \"$1\""
+}
+
+lacks() {
+    ! grep -qF -- "$1" "$scratch/objects" || fail "$values renders \"$1\""
+}
+
 refuses image= "image is missing"
-refuses sidecar.image.tag=1 "string"
-refuses replicaCount=3 "replicaCount"
+refuses sidecar.image.tag=1 "repository"
+refuses replicaCount=4,replicas=5 "replicas and replicaCount differ"
 refuses replicas=-1 "replicas"
+refuses replicas=three "replicas"
 refuses persistence.enable=true "enable"
 refuses resources.limits.memory=512m "memory"
 refuses resources.limits=null "no memory limit"
@@ -60,14 +81,20 @@ refuses "env[0].name=REPLICA__NODE__ZONE,env[0].value=a" "Set zoneLabel"
 refuses "$SIDECAR,config.resp.listen=0.0.0.0:6379" "The chart decides resp.listen"
 refuses "$SIDECAR,env[0].name=REPLICA__RESP__FINAL,env[0].value=a" "Move it to config"
 refuses podLabels.app=shop "podLabels.app"
+refuses resources.requests.memory=3Gi,resources.limits.memory=2Gi "more than the limit of 2Gi"
+refuses livenessProbe.httpGet.path=/health "Ask /live"
+refuses "$SIDECAR,sidecar.startupProbe.httpGet.path=/health" "Ask /live"
+refuses readinessProbe.periodSecond=5 "periodSecond"
+refuses "$SIDECAR,lifecycle.preStop.sleep.seconds=120" "Raise terminationGracePeriodSeconds"
+refuses fullnameOverride=1st.shop "Begin it with a letter"
 RELEASE=1st.shop refuses replicas=3 "Begin it with a letter"
 
 # Argo CD renders like this at each sync, so a secret in the output would change every time.
 omits monitoring.enabled=true "kind: Secret"
 renders existingSecret=mine "secretKeyRef: {name: mine, key: secret}"
-omits replicas=1 "EXPECT"
 omits replicas=null "replicas:"
-omits config.cluster.expect=3 'EXPECT, value: "2"'
+omits replicaCount=null "replicas:"
+renders replicas=0 "replicas: 0"
 renders config.session.cookie.secure=false 'REPLICA__SESSION__COOKIE__SECURE, value: "false"'
 renders "$SIDECAR,config.resp.final={sess:*,session:*}" 'FINAL, value: "sess:*,session:*"'
 renders securityContext.readOnlyRootFilesystem=false "readOnlyRootFilesystem: false"
@@ -77,6 +104,90 @@ renders monitoring.enabled=true 'Sessions of default/my-service'
 echo "config: {limits: {outbox_sessions_max: 1000000}}" >"$scratch/values.yaml"
 render --values="$scratch/values.yaml" >"$scratch/objects"
 grep -qF '"1000000"' "$scratch/objects" || fail "a million is no whole number"
+
+# Any number of pods can shrink to one, which `cluster.expect` would keep from serving.
+for count in null 1 3; do
+    omits "replicas=$count" "EXPECT"
+done
+renders config.cluster.expect=2 'EXPECT, value: "2"'
+# With "refuse", a node does not start without it.
+renders config.cluster.without_majority=refuse 'EXPECT, value: "2"'
+renders "env[0].name=REPLICA__CLUSTER__WITHOUT_MAJORITY,env[0].value=refuse" 'EXPECT, value: "2"'
+omits config.cluster.without_majority=refuse,config.cluster.expect=3 'EXPECT, value: "2"'
+renders "$SIDECAR" "unhealthyPodEvictionPolicy: IfHealthyBudget"
+
+with "{replicaCount: 5, fullnameOverride: shop, monitoring: {enabled: true}, image: shop:1}"
+has "replicas: 5"
+has "SEEDS, value: shop-nodes"
+lacks "my-service"
+with "{image: {repository: 'registry:5000/shop', tag: 20260101, pullPolicy: Always}, command: [serve]}"
+has 'image: registry:5000/shop:20260101 imagePullPolicy: Always command: ["serve"] ports:'
+with "{image: {repository: shop@sha256:0f}, sidecar: {enabled: true, image: {repository: node}}, command: [serve]}"
+has "image: shop@sha256:0f command: - serve"
+has "image: node:$(sed -n 's/^appVersion: //p' configs/helm/Chart.yaml) "
+values="an image without a tag"
+if helm template configs/helm --set=image.repository=registry:5000/shop 2>&1 | flatten; then
+    fail "the chart accepts $values"
+fi
+has "image.tag is missing"
+
+with "initContainers: [{name: migrate}]"
+has "initContainers: - name: migrate containers:"
+with "{initContainers: [{name: migrate}], sidecar: {volumeMounts: [{name: ca, mountPath: /ca}]}}" \
+    --set="$SIDECAR,persistence.enabled=true"
+has "initContainers: - name: migrate - name: sessions"
+has "volumeMounts: - {name: data, mountPath: /data} - mountPath: /ca name: ca"
+
+for kind in sidecar.enabled=false "$SIDECAR"; do
+    with "persistence: {enabled: true}" --set="$kind"
+    has "runAsUser: 65532"
+    has "fsGroup: 65532"
+    with "{persistence: {enabled: true}, podSecurityContext: {runAsUser: null, fsGroup: null}}" --set="$kind"
+    lacks "runAsUser"
+    lacks "fsGroup:"
+    has "runAsNonRoot: true"
+done
+
+with "resources: {requests: {memory: 2Gi}}"
+has "limits: memory: 2Gi requests: cpu: 250m memory: 2Gi"
+with "sidecar: {resources: {requests: {memory: 1100M}, limits: {cpu: 0.1}}}" --set="$SIDECAR"
+has "limits: cpu: 0.1 memory: 1100M requests: cpu: 0.1 memory: 1100M"
+with "resources: {requests: {memory: 1024Mi}, limits: {cpu: 1}}"
+has "limits: cpu: 1 memory: 1Gi requests: cpu: 250m memory: 1024Mi"
+
+with "zoneLabel: topology.kubernetes.io/zone" --kube-version=1.34.2
+has "fieldPath: spec.nodeName"
+has "topologyKey: topology.kubernetes.io/zone"
+with "zoneLabel: topology.kubernetes.io/zone" --kube-version=1.35.0-eks-1
+has "metadata.labels['topology.kubernetes.io/zone']"
+with "{zoneLabel: topology.kubernetes.io/zone, podLabels: {topology.kubernetes.io/zone: a}}" --kube-version=1.34.2
+has "metadata.labels['topology.kubernetes.io/zone']"
+
+with "{readinessProbe: {httpGet: {path: /api/health}}, livenessProbe: {exec: {command: [check]}}}"
+has "startupProbe: failureThreshold: 600 httpGet: path: /live port: http periodSeconds: 1"
+has "readinessProbe: httpGet: path: /api/health port: http periodSeconds: 2"
+has "livenessProbe: exec: command: - check failureThreshold: 6 timeoutSeconds: 5"
+with "{livenessProbe: {httpGet: {path: /health, port: http}}, sidecar: {startupProbe: {periodSeconds: 3}}}" --set="$SIDECAR"
+has "livenessProbe: httpGet: path: /health port: http readinessProbe: periodSeconds: 2 tcpSocket: port: http"
+has "path: /live port: health periodSeconds: 3"
+with "{terminationGracePeriodSeconds: 200, lifecycle: {preStop: {sleep: {seconds: 61}}}}" --set="$SIDECAR"
+has "terminationGracePeriodSeconds: 200"
+has "lifecycle: preStop: sleep: seconds: 61"
+
+# As a dependency, with its values in the file of the parent.
+values="a parent chart"
+mkdir -p "$scratch/parent/charts"
+cp -r configs/helm "$scratch/parent/charts/replica"
+echo "{apiVersion: v2, name: parent, version: 1.0.0, dependencies: [{name: replica, version: '*', condition: replica.enabled}]}" \
+    >"$scratch/parent/Chart.yaml"
+echo "replica: {enabled: true, image: {repository: shop, tag: v1}, replicas: '', podSecurityContext: {runAsUser: ''}}" \
+    >"$scratch/parent/values.yaml"
+helm template "$scratch/parent" | flatten
+has "image: shop:v1"
+lacks "replicas:"
+lacks "runAsUser"
+helm template "$scratch/parent" --set=replica.enabled=false | flatten
+lacks "kind:"
 
 # Each block of YAML in the manual is a file of values.
 awk -v folder="$scratch" '/^```$/ {file = ""} file {print >file} /^```yaml$/ {file = folder "/manual-" NR}' \

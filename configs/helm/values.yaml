@@ -1,17 +1,24 @@
 # All values of the chart, with their defaults. docs/operate/kubernetes.md has the steps.
-# The objects have the name of the release.
 
-# Your application, with a tag. Required.
-image: ""
+# As a dependency, the chart ignores this, so that it can be its `condition`.
+#enabled: true
+# The name of all objects. Default: that of the release. A change of it signs everybody out.
+fullnameOverride: ""
+
+# Your application. Required: a text such as my-service:1, or this table.
+#image: {repository: my-service, tag: "1", pullPolicy: IfNotPresent}
 # Its HTTP port.
 port: 8080
+# Replaces the entry point of its image.
+command: []
 # Its arguments. Default: the address to listen on, as the service of the README expects; beside a
-# sidecar, those of the image. With [], the image always decides.
+# sidecar or with `command`, none. With [], the image always decides.
 #args: []
 # Its variables, as in a container of Kubernetes.
 env: []
 envFrom: []
-# If it embeds the node, sessions may take half of the memory limit.
+# If it embeds the node, sessions may take half of the memory limit. A larger request of memory raises
+# this limit, and a smaller limit of cpu lowers this request.
 resources:
   requests: {cpu: 250m}
   limits: {memory: 1Gi}
@@ -19,10 +26,23 @@ resources:
 securityContext: {}
 # Mounts of `volumes` in its container.
 volumeMounts: []
+# Changes to its probes, such as {failureThreshold: 10} or {httpGet: {path: /api/health}}. If it embeds
+# the node, it has ten minutes to answer /live, and is ready by /health. Beside a sidecar, it is ready
+# when its port is open, and has no other probe.
+startupProbe: {}
+readinessProbe: {}
+livenessProbe: {}
+# Its hooks. Beside a sidecar the default is {preStop: {sleep: {seconds: 7}}}, so that proxies notice.
+lifecycle: {}
+# From the start of a stop to SIGKILL. It must cover preStop or node.drain_grace, the open requests,
+# and node.drain_timeout.
+terminationGracePeriodSeconds: 120
 
 # The number of pods. Without persistence, the eviction of a single pod signs everybody out. Install
-# with null if an autoscaler decides.
+# with "" or null if an autoscaler decides. In the values of a parent chart, Helm 4 ignores null.
 replicas: 3
+# Another name for it.
+#replicaCount: 3
 
 # Keys of configs/node.toml, such as {replication: {mode: primary-backup}}. The node checks them when
 # it starts; a wrong one stalls the rollout, and the log of the new pod names it.
@@ -32,14 +52,21 @@ config: {}
 # It needs Kubernetes 1.30 or later.
 sidecar:
   enabled: false
-  # Built with configs/node.Dockerfile. Required for a sidecar.
-  image: ""
+  # Built with configs/node.Dockerfile. Required for a sidecar: a text, or a table as above, whose
+  # default tag is the version of the chart.
+  #image: {repository: replica-node}
   # Variables of the node that `config` cannot hold, such as a password from a Secret.
   env: []
   # Sessions may take half of the memory limit.
   resources:
     requests: {cpu: 250m}
     limits: {memory: 1Gi}
+  # As for an application that embeds the node.
+  securityContext: {}
+  volumeMounts: []
+  startupProbe: {}
+  readinessProbe: {}
+  livenessProbe: {}
 
 # A volume for each pod, so that sessions survive a stop of all pods. An upgrade can change none of
 # these values. The volumes stay after an uninstall.
@@ -51,11 +78,12 @@ persistence:
   storageClass: ""
 
 # A Secret of your own, with the key `secret`, and optionally `retired`. Default: the Secret with the
-# name of the release. `helm install` creates that one if it is missing; nothing changes or deletes it.
+# name of the objects. `helm install` creates that one if it is missing; nothing changes or deletes it.
 existingSecret: ""
 
 # The label of a pod that holds its node.zone, and of a machine by which pods are spread. Kubernetes
-# 1.35 copies topology.kubernetes.io/zone from machines to pods. Default: each machine is a zone.
+# 1.35 copies topology.kubernetes.io/zone from machines to pods. By default each machine is a zone,
+# and before 1.35 also with that label, unless podLabels has it.
 zoneLabel: ""
 
 # The address on which HTTP ports listen: IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
@@ -78,7 +106,12 @@ monitoring:
   # An application that embeds the node serves /metrics here. It gets the address in METRICS.
   port: 9464
 
-# These go into the pod as they are.
+# Changes to the security context of the pod; "" or null removes a key. OpenShift assigns the user and
+# the group itself, and needs {runAsUser: "", fsGroup: ""}. That also holds for the sidecar.
+podSecurityContext: {}
+
+# These go into the pod as they are. The init containers run before the sidecar starts.
+initContainers: []
 podLabels: {}
 podAnnotations: {}
 imagePullSecrets: []

@@ -24,7 +24,8 @@ spec:
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -50,21 +51,29 @@ spec:
               valueFrom:
                 secretKeyRef: {name: my-service, key: retired, optional: true}
             - {name: REPLICA__CLUSTER__SEEDS, value: my-service-nodes}
-            # If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
-            # Remove it if you run a single pod.
-            - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
             # In primary-backup, the copies of a session are then not all lost with one machine.
             - name: REPLICA__NODE__ZONE
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+          # Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
+          startupProbe:
+            failureThreshold: 600
+            httpGet:
+              path: /live
+              port: http
+            periodSeconds: 1
           readinessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet:
+              path: /health
+              port: http
             periodSeconds: 2
           # Never /health: a restart would lose the sessions of a node that is only cut off.
           livenessProbe:
-            httpGet: {path: /live, port: http}
-            timeoutSeconds: 5
             failureThreshold: 6
+            httpGet:
+              path: /live
+              port: http
+            timeoutSeconds: 5
           # Sessions may take half of the memory.
           resources:
             limits:

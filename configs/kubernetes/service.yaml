@@ -35,6 +35,7 @@ metadata:
   name: my-service
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # Not AlwaysAllow: a pod whose application crashes is not ready, but its sidecar holds sessions.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {app: my-service}

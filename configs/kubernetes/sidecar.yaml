@@ -24,7 +24,8 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -38,7 +39,7 @@ spec:
           # Built with configs/node.Dockerfile.
           image: replica-node:1
           args: ["run"]
-          # A sidecar: it starts before the application, and stops after it.
+          # A sidecar: the application starts after its startup probe has passed, and stops before it.
           restartPolicy: Always
           ports:
             - {name: quic, containerPort: 7001, protocol: UDP}
@@ -52,9 +53,6 @@ spec:
               valueFrom:
                 secretKeyRef: {name: my-service, key: retired, optional: true}
             - {name: REPLICA__CLUSTER__SEEDS, value: my-service-nodes}
-            # If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
-            # Remove it if you run a single pod.
-            - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
             # In primary-backup, the copies of a session are then not all lost with one machine.
             - name: REPLICA__NODE__ZONE
               valueFrom:
@@ -62,19 +60,25 @@ spec:
             - {name: REPLICA__RESP__LISTEN, value: "127.0.0.1:6379"}
             # [::] is IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
             - {name: REPLICA__APP__HTTP, value: "[::]:7002"}
-          # The application starts when this passes, and finds the Redis port open.
+          # Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
           startupProbe:
-            httpGet: {path: /live, port: health}
+            failureThreshold: 600
+            httpGet:
+              path: /live
+              port: health
             periodSeconds: 1
-            failureThreshold: 60
           readinessProbe:
-            httpGet: {path: /health, port: health}
+            httpGet:
+              path: /health
+              port: health
             periodSeconds: 2
           # Never /health: a restart would lose the sessions of a node that is only cut off.
           livenessProbe:
-            httpGet: {path: /live, port: health}
-            timeoutSeconds: 5
             failureThreshold: 6
+            httpGet:
+              path: /live
+              port: health
+            timeoutSeconds: 5
           # Sessions may take half of the memory.
           resources:
             limits:
@@ -97,12 +101,14 @@ spec:
           ports:
             - {name: http, containerPort: 8080}
           readinessProbe:
-            tcpSocket: {port: http}
             periodSeconds: 2
+            tcpSocket:
+              port: http
+          # Requests still arrive until every proxy knows that this pod stops.
           lifecycle:
-            # Requests still arrive until every proxy knows that this pod stops.
             preStop:
-              sleep: {seconds: 7}
+              sleep:
+                seconds: 7
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -9,7 +9,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: my-service-nodes
-  # By default, the second pod starts when the first is ready, which waits for the second.
+  # By default, the second pod starts when the first is ready, which may wait for the second.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: my-service}
@@ -21,13 +21,14 @@ spec:
       # Covers the drain, open requests and the handover of many sessions.
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false
+      # Without OnRootMismatch, each start opens the files to the group.
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         runAsNonRoot: true
         runAsUser: 65532
-        fsGroup: 65532
-        # Otherwise each start opens the files to the group.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -51,9 +52,6 @@ spec:
               valueFrom:
                 secretKeyRef: {name: my-service, key: retired, optional: true}
             - {name: REPLICA__CLUSTER__SEEDS, value: my-service-nodes}
-            # If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
-            # Remove it if you run a single pod.
-            - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
             # In primary-backup, the copies of a session are then not all lost with one machine.
             - name: REPLICA__NODE__ZONE
               valueFrom:
@@ -61,14 +59,25 @@ spec:
             - {name: REPLICA__PERSISTENCE__DIR, value: /data/sessions}
           volumeMounts:
             - {name: data, mountPath: /data}
+          # Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
+          startupProbe:
+            failureThreshold: 600
+            httpGet:
+              path: /live
+              port: http
+            periodSeconds: 1
           readinessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet:
+              path: /health
+              port: http
             periodSeconds: 2
           # Never /health: a restart would lose the sessions of a node that is only cut off.
           livenessProbe:
-            httpGet: {path: /live, port: http}
-            timeoutSeconds: 5
             failureThreshold: 6
+            httpGet:
+              path: /live
+              port: http
+            timeoutSeconds: 5
           # Sessions may take half of the memory.
           resources:
             limits:

@@ -1,12 +1,18 @@
 {{/* Refuses what values.schema.json cannot express or explain. */}}
 {{- define "replica.checkValues" }}
 {{- $values := .Values }}
+{{- $name := include "replica.fullname" . }}
 {{- /* A StatefulSet adds 11 characters to its name for a label, which may have 63. */}}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" .Release.Name) }}
-  {{- fail "The name of the release cannot name a Service and its pods. Begin it with a letter, and use at most 52 letters, digits and hyphens." }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
+  {{- fail "The name of the release, or fullnameOverride, cannot name a Service and its pods. Begin it with a letter, and use at most 52 letters, digits and hyphens." }}
 {{- end }}
 {{- if not $values.image }}
   {{- fail "image is missing. Set it to the image of your application, with a tag." }}
+{{- end }}
+{{- if kindIs "map" $values.image }}
+  {{- if not (or $values.image.tag (regexMatch "[:@][^/]*$" $values.image.repository)) }}
+    {{- fail "image.tag is missing. Set it to the version of your application." }}
+  {{- end }}
 {{- end }}
 {{- if and $values.sidecar.enabled (not $values.sidecar.image) }}
   {{- fail "sidecar.image is missing. Set it to the image of replica-node, with a tag." }}
@@ -16,6 +22,11 @@
 {{- end }}
 {{- if hasKey (default dict $values.podLabels) "app" }}
   {{- fail "podLabels.app would hide the pods from their Services. Remove it." }}
+{{- end }}
+{{- if and (hasKey $values "replicaCount") (hasKey $values "replicas") }}
+  {{- if not (has (int $values.replicas) (list 3 (int $values.replicaCount))) }}
+    {{- fail "replicas and replicaCount differ. Remove one of them." }}
+  {{- end }}
 {{- end }}
 
 {{- $taken := list 7001 }}
@@ -34,6 +45,16 @@
 {{- $node := ternary $values.sidecar $values.AsMap (eq $values.sidecar.enabled true) }}
 {{- if not (or (($node.resources).limits).memory (($values.config).limits).memory) }}
   {{- fail "The container of the node has no memory limit, so the node would plan with the memory of the machine. Set limits.memory in its resources, or config.limits.memory." }}
+{{- end }}
+{{- range $probe := list "startupProbe" "livenessProbe" }}
+  {{- if eq (dig $probe "httpGet" "path" "" $node) "/health" }}
+    {{- fail (printf "The %s of the node asks /health. That would restart a node that only waits or is cut off, and lose its sessions. Ask /live." $probe) }}
+  {{- end }}
+{{- end }}
+{{- $sleep := ((include "replica.lifecycle" . | fromYaml).preStop).sleep }}
+{{- $grace := include "replica.gracePeriod" . | int }}
+{{- if and $sleep (ge (int $sleep.seconds) $grace) }}
+  {{- fail (printf "The preStop hook sleeps %v s of the %d s for a stop, so the node could not hand its sessions over. Raise terminationGracePeriodSeconds." $sleep.seconds $grace) }}
 {{- end }}
 
 {{- range $values.env }}
@@ -64,20 +85,21 @@
 
 {{/* Refuses what would fail in this cluster, or sign its users out. */}}
 {{- define "replica.checkCluster" }}
+{{- $name := include "replica.fullname" . }}
 {{- if and .Values.sidecar.enabled (semverCompare "<1.30-0" .Capabilities.KubeVersion.Version) }}
   {{- fail "The sidecar needs Kubernetes 1.30 or later. Upgrade the cluster." }}
 {{- end }}
 {{- $otherKind := ternary "Deployment" "StatefulSet" (eq .Values.persistence.enabled true) }}
-{{- if lookup "apps/v1" $otherKind .Release.Namespace .Release.Name }}
+{{- if lookup "apps/v1" $otherKind .Release.Namespace $name }}
   {{- fail (printf "This change of persistence.enabled would stop all pods of the %s at once, and sign everybody out. Pass the values of the installation again. If you do want the change, uninstall first." $otherKind) }}
 {{- end }}
 {{- if not .Values.existingSecret }}
-  {{- $secret := lookup "v1" "Secret" .Release.Namespace .Release.Name }}
+  {{- $secret := lookup "v1" "Secret" .Release.Namespace $name }}
   {{- if and $secret (not ($secret.data).secret) }}
-    {{- fail (printf "The Secret %s exists, but has no key `secret`. Add that key with the output of `openssl rand -hex 32`, or set existingSecret." .Release.Name) }}
+    {{- fail (printf "The Secret %s exists, but has no key `secret`. Add that key with the output of `openssl rand -hex 32`, or set existingSecret." $name) }}
   {{- end }}
   {{- if and .Release.IsUpgrade (not $secret) }}
-    {{- fail (printf "The Secret %s is missing, and a new one would sign everybody out. Create it again with its earlier value, or set existingSecret." .Release.Name) }}
+    {{- fail (printf "The Secret %s is missing, and a new one would sign everybody out. Create it again with its earlier value, or set existingSecret. If this upgrade adds the chart as a dependency, create it with the key `secret` and the output of `openssl rand -hex 32`. If it changes fullnameOverride, take that back." $name) }}
   {{- end }}
 {{- end }}
 {{- end }}

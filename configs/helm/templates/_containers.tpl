@@ -1,10 +1,13 @@
 {{- define "replica.embeddingApplication" -}}
 - name: {{ include "replica.name" . }}
   # Built with configs/docker/Dockerfile.
-  image: {{ toYaml .Values.image }}
+  {{- include "replica.image" (dict "image" .Values.image) | nindent 2 }}
+  {{- with .Values.command }}
+  command: {{ toJson . }}
+  {{- end }}
   {{- if hasKey .Values "args" }}
   args: {{ toJson .Values.args }}
-  {{- else }}
+  {{- else if not .Values.command }}
   # [::] is IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
   args: ["{{ .Values.bindAddress }}:{{ .Values.port }}"]
   {{- end }}
@@ -25,27 +28,22 @@
   {{- with .Values.envFrom }}
   envFrom: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- if or .Values.persistence.enabled .Values.volumeMounts }}
-  volumeMounts:
-    {{- if .Values.persistence.enabled }}
-    - {name: data, mountPath: /data}
-    {{- end }}
-    {{- with .Values.volumeMounts }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  {{- include "replica.nodeMounts" (dict "values" .Values "hasVolume" .Values.persistence.enabled) }}
+  {{- include "replica.nodeProbes" (dict "values" .Values "port" "http") | nindent 2 }}
+  {{- with include "replica.lifecycle" . | fromYaml }}
+  lifecycle: {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- include "replica.nodeProbes" "http" | nindent 2 }}
   # Sessions may take half of the memory.
-  resources: {{- toYaml (default dict .Values.resources) | nindent 4 }}
+  resources: {{- include "replica.resources" .Values.resources | nindent 4 }}
   {{- include "replica.securityContext" (list (dict "readOnlyRootFilesystem" true) .Values.securityContext) | nindent 2 }}
 {{- end }}
 
 {{- define "replica.sidecar" -}}
 - name: sessions
   # Built with configs/node.Dockerfile.
-  image: {{ toYaml .Values.sidecar.image }}
+  {{- include "replica.image" (dict "image" .Values.sidecar.image "tag" .Chart.AppVersion) | nindent 2 }}
   args: ["run"]
-  # A sidecar: it starts before the application, and stops after it.
+  # A sidecar: the application starts after its startup probe has passed, and stops before it.
   restartPolicy: Always
   ports:
     - {name: quic, containerPort: 7001, protocol: UDP}
@@ -59,41 +57,39 @@
     {{- with .Values.sidecar.env }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- if .Values.persistence.enabled }}
-  volumeMounts:
-    - {name: data, mountPath: /data}
-  {{- end }}
-  # The application starts when this passes, and finds the Redis port open.
-  startupProbe:
-    httpGet: {path: /live, port: health}
-    periodSeconds: 1
-    failureThreshold: 60
-  {{- include "replica.nodeProbes" "health" | nindent 2 }}
+  {{- include "replica.nodeMounts" (dict "values" .Values.sidecar "hasVolume" .Values.persistence.enabled) }}
+  {{- include "replica.nodeProbes" (dict "values" .Values.sidecar "port" "health") | nindent 2 }}
   # Sessions may take half of the memory.
-  resources: {{- toYaml (default dict .Values.sidecar.resources) | nindent 4 }}
-  {{- include "replica.securityContext" (list (dict "runAsUser" 65532 "readOnlyRootFilesystem" true)) | nindent 2 }}
+  resources: {{- include "replica.resources" .Values.sidecar.resources | nindent 4 }}
+  {{- $user := pick (default dict .Values.podSecurityContext) "runAsUser" }}
+  {{- include "replica.securityContext" (list (dict "runAsUser" 65532 "readOnlyRootFilesystem" true) $user .Values.sidecar.securityContext) | nindent 2 }}
 {{- end }}
 
 {{- define "replica.applicationBesideSidecar" -}}
 # Your application. Its session store is at 127.0.0.1:6379. It must exit on SIGTERM, or the
 # node gets no time to hand over.
-- name: {{ eq .Release.Name "sessions" | ternary "application" (include "replica.name" .) }}
+- name: {{ eq (include "replica.fullname" .) "sessions" | ternary "application" (include "replica.name" .) }}
   # For runAsNonRoot, its USER must be a number other than 0.
-  image: {{ toYaml .Values.image }}
-  {{- range $key := list "args" "env" "envFrom" "volumeMounts" "resources" }}
+  {{- include "replica.image" (dict "image" .Values.image) | nindent 2 }}
+  {{- range $key := list "command" "args" "env" "envFrom" "volumeMounts" }}
   {{- if get $.Values $key }}
   {{- pick $.Values $key | toYaml | nindent 2 }}
   {{- end }}
   {{- end }}
+  {{- with .Values.resources }}
+  resources: {{- include "replica.resources" . | nindent 4 }}
+  {{- end }}
   ports:
     - {name: http, containerPort: {{ .Values.port }}}
-  readinessProbe:
-    tcpSocket: {port: http}
-    periodSeconds: 2
-  lifecycle:
-    # Requests still arrive until every proxy knows that this pod stops.
-    preStop:
-      sleep: {seconds: 7}
+  {{- $listens := dict "tcpSocket" (dict "port" "http") }}
+  {{- range $key := list "startupProbe" "livenessProbe" }}
+  {{- with get $.Values $key }}
+  {{ $key }}: {{- include "replica.probe" (list $listens .) | nindent 4 }}
+  {{- end }}
+  {{- end }}
+  readinessProbe: {{- include "replica.probe" (list (merge (dict "periodSeconds" 2) $listens) .Values.readinessProbe) | nindent 4 }}
+  # Requests still arrive until every proxy knows that this pod stops.
+  lifecycle: {{- include "replica.lifecycle" . | nindent 4 }}
   {{- include "replica.securityContext" (list .Values.securityContext) | nindent 2 }}
 {{- end }}
 
@@ -104,16 +100,15 @@
 - name: REPLICA__CLUSTER__RETIRED_SECRETS
   valueFrom:
     secretKeyRef: {name: {{ include "replica.secretName" . }}, key: retired, optional: true}
-- {name: REPLICA__CLUSTER__SEEDS, value: {{ .Release.Name }}-nodes}
-{{- if not (or (eq (toString .Values.replicas) "1") ((.Values.config).cluster).expect) }}
-# If a network policy drops UDP, a rollout then stalls instead of losing the sessions.
-# Remove it if you run a single pod.
+- {name: REPLICA__CLUSTER__SEEDS, value: {{ include "replica.fullname" . }}-nodes}
+{{- if include "replica.needsExpect" . }}
+# cluster.without_majority = "refuse" requires it. Two are the majority of three pods.
 - {name: REPLICA__CLUSTER__EXPECT, value: "2"}
 {{- end }}
 # In primary-backup, the copies of a session are then not all lost with one machine.
 - name: REPLICA__NODE__ZONE
   valueFrom:
-    {{- with .Values.zoneLabel }}
+    {{- with include "replica.podZoneLabel" . }}
     fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}
     {{- else }}
     fieldRef: {fieldPath: spec.nodeName}
@@ -124,25 +119,28 @@
 {{- include "replica.configVariables" (dict "prefix" "REPLICA" "table" .Values.config) }}
 {{- end }}
 
-{{/* Takes the name of the port. */}}
+{{/* Takes the name of the `port`, and the `values` of the container. */}}
 {{- define "replica.nodeProbes" -}}
-readinessProbe:
-  httpGet: {path: /health, port: {{ . }}}
-  periodSeconds: 2
+{{- $live := dict "path" "/live" "port" .port }}
+{{- $startup := dict "httpGet" $live "periodSeconds" 1 "failureThreshold" 600 }}
+{{- $readiness := dict "httpGet" (dict "path" "/health" "port" .port) "periodSeconds" 2 }}
+{{- $liveness := dict "httpGet" $live "timeoutSeconds" 5 "failureThreshold" 6 -}}
+# Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
+startupProbe: {{- include "replica.probe" (list $startup .values.startupProbe) | nindent 2 }}
+readinessProbe: {{- include "replica.probe" (list $readiness .values.readinessProbe) | nindent 2 }}
 # Never /health: a restart would lose the sessions of a node that is only cut off.
-livenessProbe:
-  httpGet: {path: /live, port: {{ . }}}
-  timeoutSeconds: 5
-  failureThreshold: 6
+livenessProbe: {{- include "replica.probe" (list $liveness .values.livenessProbe) | nindent 2 }}
 {{- end }}
 
-{{/* What the standard `restricted` asks of a container. Takes a list of changes; the last one wins. */}}
-{{- define "replica.securityContext" -}}
-{{- $context := dict "allowPrivilegeEscalation" false "capabilities" (dict "drop" (list "ALL")) }}
-{{- range $changes := . }}
-{{- range $key, $value := $changes }}
-{{- $_ := set $context $key $value }}
+{{/* Takes `values`, those of the container, and `hasVolume`. */}}
+{{- define "replica.nodeMounts" -}}
+{{- if or .hasVolume .values.volumeMounts }}
+  volumeMounts:
+    {{- if .hasVolume }}
+    - {name: data, mountPath: /data}
+    {{- end }}
+    {{- with .values.volumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}
-{{- end -}}
-securityContext: {{- toYaml $context | nindent 2 }}
 {{- end }}

@@ -1,10 +1,15 @@
-{{/* The name of all objects, in quotes if YAML would take it for something else, such as `on`. */}}
+{{/* The name of all objects. */}}
+{{- define "replica.fullname" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
+{{/* The same, in quotes if YAML would take it for something else, such as `on`. */}}
 {{- define "replica.name" -}}
-{{ toYaml .Release.Name }}
+{{ include "replica.fullname" . | toYaml }}
 {{- end }}
 
 {{- define "replica.secretName" -}}
-{{ .Values.existingSecret | default .Release.Name | toYaml }}
+{{ .Values.existingSecret | default (include "replica.fullname" .) | toYaml }}
 {{- end }}
 
 {{/* Not empty if Helm can ask the cluster. `helm template` and Argo CD cannot: there, each lookup is
@@ -20,7 +25,40 @@ empty, while a cluster returns a list even if it has no items. */}}
 
 {{/* The label `job` that the Prometheus Operator gives to the targets of the PodMonitor. */}}
 {{- define "replica.job" -}}
-{{ .Release.Namespace }}/{{ .Release.Name }}
+{{ .Release.Namespace }}/{{ include "replica.fullname" . }}
+{{- end }}
+
+{{- define "replica.gracePeriod" -}}
+{{ .Values.terminationGracePeriodSeconds | default 120 | int }}
+{{- end }}
+
+{{/* `zoneLabel`, if the pods will have that label. An empty node.zone would end the node. */}}
+{{- define "replica.podZoneLabel" }}
+{{- $label := default "" .Values.zoneLabel }}
+{{- $isCopiedLater := and (hasPrefix "topology.kubernetes.io/" $label) (semverCompare "<1.35-0" .Capabilities.KubeVersion.Version) }}
+{{- $isOnlyOnMachines := or $isCopiedLater (eq $label "kubernetes.io/hostname") }}
+{{- if or (not $isOnlyOnMachines) (hasKey (default dict .Values.podLabels) $label) }}
+{{- $label }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the operator asks for a majority without naming its size. Otherwise the chart sets no
+cluster.expect: any number of pods can shrink to one, which would then never serve. */}}
+{{- define "replica.needsExpect" }}
+{{- $cluster := default dict (.Values.config).cluster }}
+{{- $policy := toString $cluster.without_majority }}
+{{- range ternary .Values.sidecar.env .Values.env (eq .Values.sidecar.enabled true) }}
+  {{- if eq .name "REPLICA__CLUSTER__WITHOUT_MAJORITY" }}
+    {{- $policy = toString .value }}
+  {{- end }}
+{{- end }}
+{{- if and (eq $policy "refuse") (not $cluster.expect) (ne (include "replica.count" .) "1") }}true{{ end }}
+{{- end }}
+
+{{/* The number of pods; empty if an autoscaler decides. */}}
+{{- define "replica.count" }}
+{{- $count := ternary .Values.replicaCount .Values.replicas (hasKey .Values "replicaCount") }}
+{{- if not (kindIs "invalid" $count) }}{{ $count }}{{ end }}
 {{- end }}
 
 {{/* A table of `config` as items of `env`. Takes `prefix` and `table`. */}}

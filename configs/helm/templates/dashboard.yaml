@@ -12,9 +12,9 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-dashboard
-  # Grafana's own chart loads ConfigMaps with this label.
+  name: {{ include "replica.fullname" . }}-dashboard
+  # Grafana's own chart can load ConfigMaps with this label.
   labels: {grafana_dashboard: "1"}
 data:
-  {{ .Release.Namespace }}.{{ .Release.Name }}.json: {{ toJson $dashboard | quote }}
+  {{ .Release.Namespace }}.{{ include "replica.fullname" . }}.json: {{ toJson $dashboard | quote }}
 {{- end }}

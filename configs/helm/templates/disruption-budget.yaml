@@ -5,6 +5,7 @@ metadata:
   name: {{ include "replica.name" . }}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # Not AlwaysAllow: a pod whose application crashes is not ready, but its sidecar holds sessions.
+  unhealthyPodEvictionPolicy: IfHealthyBudget
   selector:
     matchLabels: {app: {{ include "replica.name" . }}}

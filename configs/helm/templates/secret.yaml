@@ -3,7 +3,7 @@ A hook is no part of the release, so no upgrade, rollback or uninstall touches t
 view of the cluster, each rendering would make another secret, so the chart then renders none.
 */}}
 {{- if and .Release.IsInstall (not .Values.existingSecret) (include "replica.seesCluster" .) }}
-{{- if not (lookup "v1" "Secret" .Release.Namespace .Release.Name) }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace (include "replica.fullname" .)) }}
 apiVersion: v1
 kind: Secret
 metadata:

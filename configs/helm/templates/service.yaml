@@ -13,7 +13,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ include "replica.fullname" . }}-nodes
 spec:
   clusterIP: None
   # A pod is ready only after it has found the others.

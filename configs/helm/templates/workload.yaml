@@ -9,12 +9,12 @@ kind: {{ ternary "StatefulSet" "Deployment" $hasVolume }}
 metadata:
   name: {{ $name }}
 spec:
-  {{- if hasKey .Values "replicas" }}
-  replicas: {{ .Values.replicas }}
+  {{- with include "replica.count" . }}
+  replicas: {{ . }}
   {{- end }}
   {{- if $hasVolume }}
-  serviceName: {{ .Release.Name }}-nodes
-  # By default, the second pod starts when the first is ready, which waits for the second.
+  serviceName: {{ include "replica.fullname" . }}-nodes
+  # By default, the second pod starts when the first is ready, which may wait for the second.
   podManagementPolicy: Parallel
   {{- else }}
   strategy:
@@ -35,24 +35,17 @@ spec:
       {{- end }}
     spec:
       # Covers the drain, open requests and the handover of many sessions.
-      terminationGracePeriodSeconds: 120
+      terminationGracePeriodSeconds: {{ include "replica.gracePeriod" . }}
       automountServiceAccountToken: {{ eq .Values.automountServiceAccountToken true }}
       {{- range $key := list "imagePullSecrets" "serviceAccountName" "nodeSelector" "tolerations" "affinity" "volumes" }}
       {{- if get $.Values $key }}
       {{- pick $.Values $key | toYaml | nindent 6 }}
       {{- end }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        {{- if not .Values.sidecar.enabled }}
-        runAsUser: 65532
-        {{- end }}
-        {{- if $hasVolume }}
-        fsGroup: 65532
-        # Otherwise each start opens the files to the group.
-        fsGroupChangePolicy: OnRootMismatch
-        {{- end }}
-        seccompProfile: {type: RuntimeDefault}
+      {{- if $hasVolume }}
+      # Without OnRootMismatch, each start opens the files to the group.
+      {{- end }}
+      securityContext: {{- include "replica.podSecurityContext" . | nindent 8 }}
       topologySpreadConstraints:
         {{- range list "kubernetes.io/hostname" .Values.zoneLabel | compact | uniq }}
         - topologyKey: {{ . }}
@@ -65,8 +58,14 @@ spec:
           matchLabelKeys: [pod-template-hash]
           {{- end }}
         {{- end }}
+      {{- if or .Values.initContainers .Values.sidecar.enabled }}
+      initContainers:
+      {{- end }}
+      {{- with .Values.initContainers }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- if .Values.sidecar.enabled }}
-      initContainers: {{- include "replica.sidecar" . | nindent 8 }}
+        {{- include "replica.sidecar" . | nindent 8 }}
       containers: {{- include "replica.applicationBesideSidecar" . | nindent 8 }}
       {{- else }}
       containers: {{- include "replica.embeddingApplication" . | nindent 8 }}
