@@ -181,9 +181,7 @@ impl<'p> Kubelet<'p> {
         cluster.spawn(node)?;
         cluster.wait_until_listening(node)?;
         let probe = |kind| Probe::of(container, kind, http.port().into());
-        if redis.is_some() {
-            probe("startupProbe")?.wait_for_success(cluster.http(node))?;
-        }
+        probe("startupProbe")?.wait_for_success(cluster.http(node))?;
         let (readiness, liveness) = (probe("readinessProbe")?, probe("livenessProbe")?);
         let pod = Pod {
             name,

@@ -110,8 +110,11 @@ fn operate(
     if workload == Workload::StatefulSet {
         scale(&mut nodes, REPLICAS)?;
         sessions.check(&nodes.cluster, &mut report);
-        scale(&mut nodes, 0)?;
+    } else {
+        // An autoscaler may leave a single pod, which must serve without the others.
+        scale(&mut nodes, 1)?;
     }
+    scale(&mut nodes, 0)?;
     plane.kubectl(&["delete", object])?;
     Ok(report)
 }
