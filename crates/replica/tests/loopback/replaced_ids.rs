@@ -214,8 +214,10 @@ async fn a_client_with_a_header_that_lost_its_new_id_signs_in_at_once() {
 /// A fixed member of release 0.3.0 issues only the first part until it has met all members.
 #[tokio::test]
 async fn a_form_with_only_the_first_part_of_its_token_is_valid() {
-    let mut cluster = Cluster::new(Members::Fixed, 1, "");
-    cluster.start_node(1).await;
+    let mut cluster = Cluster::new(Members::Fixed, 3, "");
+    for number in [1, 2] {
+        cluster.start_node(number).await;
+    }
     cluster.node(1).ready().await;
     let app = cluster.app(1);
     let mut browser = visited(app, "/remember").await;
