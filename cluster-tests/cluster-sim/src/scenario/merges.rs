@@ -9,7 +9,7 @@ use test_support::client::Client;
 use test_support::wait::wait_until;
 
 use super::{SECOND, shuffled, up_to};
-use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
 use crate::warnings;
@@ -58,13 +58,12 @@ pub(super) fn untidy_start(cluster: &Cluster) -> Result<()> {
 /// Two clusters with the same history, which have never met.
 // Tests rule generation-is-unique (G3).
 pub(super) fn twins(cluster: &Cluster) -> Result<()> {
-    // Behind a DNS name that lists all four, neither half would found a cluster (rule G11).
     cluster.set_seeds(0..4);
     cluster.network.cut(crate::network::both_ways(&[0, 1], &[2, 3]));
     (0..4).try_for_each(|node| cluster.start(node))?;
     let mut users = Users::default();
     for side in [[0, 1], [2, 3]] {
-        cluster.await_health_of(&side, HEALS_WITHIN)?;
+        cluster.await_health_of(&side, RETURN_WITHIN + HEALS_WITHIN)?;
         users.sign_in(cluster, &side, 10)?;
     }
     // Tests rule unknown-is-not-absent (V16).
@@ -89,7 +88,7 @@ pub(super) fn two_groups(cluster: &Cluster) -> Result<()> {
     let mut of_smaller = Users::default();
     let mut of_larger = Users::default();
     for (side, users) in [(smaller, &mut of_smaller), (larger, &mut of_larger)] {
-        cluster.await_health_of(side, HEALS_WITHIN)?;
+        cluster.await_health_of(side, RETURN_WITHIN + HEALS_WITHIN)?;
         users.sign_in(cluster, side, 10)?;
     }
     of_smaller.end_all_confirmed(cluster, smaller[0], 3)?;

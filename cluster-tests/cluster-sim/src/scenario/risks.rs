@@ -126,17 +126,29 @@ pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Two new nodes reach each other, but a firewall hides the two or three old ones.
+/// Two new nodes reach each other, but a firewall hides the two or three old ones. The new nodes serve
+/// after `cluster.return_within`, unless `cluster.expect` is twice their number.
 // Tests rule no-blind-founding (G11).
 pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
-    cluster.set("cluster.expect", 2);
-    cluster.form(in_turn(cluster, &[2, 3]))?;
+    let (old_nodes, expect) = in_turn(cluster, &[(2, 2), (3, 4), (3, 1), (2, 4)]);
+    cluster.form(old_nodes)?;
+    let users = Users::signed_in(cluster, 10)?;
     cluster.network.cut(crate::network::both_ways(&[0, 1, 2], &[3, 4]));
+    cluster.set("cluster.expect", expect);
     cluster.start(3)?;
     cluster.start(4)?;
-    expect_stall(cluster, 3, "open UDP port")?;
+    if expect == 4 {
+        expect_stall(cluster, 3, "open UDP port")?;
+    } else {
+        sleep(RETURN_WITHIN - SECOND);
+        expect_starting(cluster, 3, "open UDP port")?;
+        cluster.await_health_of(&[3, 4], HEALS_WITHIN)?;
+        sleep(20 * SECOND);
+        expect_risk(cluster, RiskKind::MissingNodes)?;
+    }
     cluster.partition(&[]);
-    cluster.await_health(HEALS_WITHIN)
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
 }
 
 /// The name server fails at the first start, and again during a rollout.
@@ -244,6 +256,10 @@ pub(super) fn one_zone(cluster: &Cluster) -> Result<()> {
 
 fn expect_stall(cluster: &Cluster, node: usize, cause: &str) -> Result<()> {
     sleep(RETURN_WITHIN + 15 * SECOND);
+    expect_starting(cluster, node, cause)
+}
+
+fn expect_starting(cluster: &Cluster, node: usize, cause: &str) -> Result<()> {
     let health = cluster.status(node)?.health;
     ensure!(health.starts_with("starting") && health.contains(cause), "/health says {health:?}");
     Ok(())

@@ -87,11 +87,11 @@ impl Setup {
     fn form(self, cluster: &Cluster, slip: Slip) -> Result<()> {
         if !self.has_dns {
             cluster.set_seeds(0..self.nodes);
-            if matches!(slip, Slip::During(Outage::Firewall)) {
-                // Silent addresses may be machines that are off, so only this keeps a node from
-                // founding a cluster alone. The scenario `silent-seeds` runs without it.
-                cluster.set("cluster.expect", 2);
-            }
+        }
+        if matches!(slip, Slip::During(Outage::Firewall | Outage::NameDeleted)) {
+            // These look like a first start, so only this keeps a node from founding a cluster alone.
+            // The scenarios `silent-seeds` and `walled-surge` run without it.
+            cluster.set("cluster.expect", 2);
         }
         if self.has_logs {
             cluster.keep_logs();
