@@ -60,7 +60,7 @@ pub(crate) enum Evidence {
     WrongPort,
     /// The log of this node has another key, and the nodes in reach do not confirm the present one.
     ForeignLog,
-    /// The name server answers for no seed, and no other node has found this node.
+    /// The name server answers for no seed.
     NoNameServer,
 }
 
@@ -140,7 +140,7 @@ impl Founding {
         if known.has_foreign_log() && !do_peers_confirm_keys(known, &reached) {
             return Err(Obstacle::Evidence(Evidence::ForeignLog));
         }
-        if seeds.have_all_lookups_failed() && reached.is_empty() {
+        if seeds.have_all_lookups_failed() {
             return Err(Obstacle::Evidence(Evidence::NoNameServer));
         }
 
@@ -191,15 +191,18 @@ impl Founding {
 fn search_ms(known: &Knowledge, reached: &BTreeSet<MemberName>) -> u64 {
     let seeds = &known.seeds;
     let expect = known.settings.expect;
-    let has_expected_peers = expect > 1 && 1 + reached.len() >= expect;
+    if !known.settings.seeds.is_empty() && seeds.addresses().is_empty() {
+        return LONG_WAIT_MS;
+    }
+    // A failed lookup may hide a seed that has refused this node a moment ago.
+    let has_expected_peers =
+        expect > 1 && 1 + reached.len() >= expect && seeds.failed_lookups().is_empty();
     if has_expected_peers && seeds.has_open_question() {
         FIRST_ANSWER_WAIT_MS
     } else if has_expected_peers || seeds.are_all_reached(reached) {
         0
     } else if known.settings.seeds.is_empty() {
         LISTEN_MS
-    } else if seeds.addresses().is_empty() {
-        LONG_WAIT_MS
     } else {
         RECOVER_AFTER_MS
     }

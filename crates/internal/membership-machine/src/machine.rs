@@ -231,8 +231,8 @@ impl MembershipMachine {
         self.known.seeds.handle_found(found);
     }
 
-    /// The first route to a seed or a peer shows the address of this node. The node has met no other
-    /// one before, so it is at most the only member of a cluster that it has founded.
+    /// The first route to a seed or to another machine shows the address of this node. A member that
+    /// shares a cluster already, with nodes on its own machine, joins again with its data (rule G6).
     pub fn handle_address(&mut self, address: String) {
         let known = &mut self.known;
         known.local.is_address_guessed = false;

@@ -127,14 +127,15 @@ impl MissingNodes {
         now: Duration,
     ) {
         self.review_seeds(seeds, members, now);
+        let unreplaced = self.failed.iter().filter(|failed| failed.size_before.is_some()).count();
         for failed in &mut self.failed {
             let is_listed = is_seen(&self.seen_at, &failed.name);
-            let Some(size_before) = failed.size_before else {
+            if failed.size_before.is_none() {
                 failed.is_missing = is_listed;
                 continue;
-            };
+            }
             // Seeds that omit some members cannot show that the other half of a cluster is gone.
-            let may_be_other_half = 2 * members.len() <= size_before
+            let may_be_other_half = unreplaced >= members.len()
                 && !seeds.has_answer(&failed.address, &Answer::Closed)
                 && members.iter().any(|member| !is_seen(&self.seen_at, &member.name));
             failed.is_missing =

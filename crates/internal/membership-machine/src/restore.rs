@@ -74,7 +74,7 @@ impl Restore {
     pub(crate) fn recovery_refusal(&self, known: &Knowledge) -> Option<String> {
         // Only an operator can get a minority going, and its sessions stay set aside.
         let needs_operator = known.needs_majority() && !known.has_leader();
-        let waits = self.progress.waits_until.is_some();
+        let waits = known.is_member() && self.progress.waits_until.is_some();
         (waits && !self.progress.missing.is_empty() && !needs_operator)
             .then(|| self.progress.refusal())
     }

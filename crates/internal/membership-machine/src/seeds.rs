@@ -1,7 +1,7 @@
 //! What the addresses behind the seeds have answered, and what an operator must do about the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use protocol::{Member, MemberName};
 
@@ -126,9 +126,9 @@ impl Seeds {
             let Answer::Node(name) = answer else { continue };
             let member = members.iter().find(|member| member.name == *name)?;
             let own: SocketAddr = member.address.parse().ok()?;
-            let is_localhost =
-                address.ip() == Ipv4Addr::LOCALHOST || address.ip() == Ipv6Addr::LOCALHOST;
-            if own == address || is_localhost && own.port() == address.port() {
+            // Many systems resolve their own name to loopback.
+            let is_own_name = address.ip().is_loopback() && !own.ip().is_loopback();
+            if own == address || is_own_name {
                 return None;
             }
             if own.is_ipv4() == address.is_ipv4() {
@@ -351,7 +351,7 @@ mod tests {
             (&["192.0.2.1:7"], "192.0.2.1:7", false),
             (&["192.0.2.1:7", "[2001:db8::1]:7"], "192.0.2.1:7", false),
             (&["[2001:db8::1]:7"], "192.0.2.1:7", false),
-            (&["127.0.0.1:7"], "192.0.2.1:7", false),
+            (&["127.0.1.1:7"], "192.0.2.1:7", false),
             (&["192.0.2.1:7"], "a.example:7", false),
             (&["192.0.2.8:7", "192.0.2.9:7"], "192.0.2.1:7", false),
         ] {

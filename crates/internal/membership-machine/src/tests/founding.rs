@@ -112,6 +112,16 @@ fn evidence_holds_a_node_back_while_it_lasts() {
 }
 
 #[test]
+fn a_fault_of_dns_does_not_release_nodes_that_were_refused() {
+    for (lookup, expected) in [(Fails, None), (NoSuchName, Some(20))] {
+        let mut node = start(&[Lists(vec![at("b"), at("c"), refused()])], &["c"], 2);
+        node.run_for(2 * RETURN_WITHIN);
+        node.machine.handle_found(found(&[lookup]));
+        assert_eq!(seconds_to_found(&mut node), expected);
+    }
+}
+
+#[test]
 fn a_wrong_port_for_the_own_machine_is_evidence() {
     let own = LocalNode { address: "192.0.2.1:8".to_owned(), ..local("b") };
     let settings = Settings { expect: 1, ..settings(Serve) };
@@ -148,7 +158,6 @@ fn silence_holds_a_node_back_for_return_within() {
     assert_eq!(wait(&[Lists(vec![Silent])], &[]), ends, "DNS lists only ready nodes");
     assert_eq!(wait(&[Lists(vec![at("b")]), Fails], &[]), ends, "a stopped container");
     assert_eq!(wait(&[NoSuchName, Fails], &[]), ends);
-    assert_eq!(wait(&[Fails, Fails], &["c"]), ends, "another node has found this one");
     let walled_surge = [Lists(vec![at("b"), at("c"), Silent, Silent])];
     assert_eq!(seconds_to_found(&mut start(&walled_surge, &["c"], 2)), ends);
 }
@@ -242,7 +251,12 @@ fn a_node_founds_nothing_beside_a_node_that_knows_a_cluster() {
 fn an_operator_ends_the_wait_of_a_node_that_lacks_the_logs_of_others() {
     let mut node = start(&[Lists(vec![Silent])], &[], 1);
     let missing = [(9, "d".into())].into();
-    node.log_report = Some(LogReport { missing, sessions: 5, ..LogReport::default() });
+    node.log_report = Some(LogReport {
+        missing,
+        sessions: 5,
+        waits_until: Some(Time(1)),
+        ..LogReport::default()
+    });
     node.tick();
     assert_eq!(node.machine.force_recovery([].into()).unwrap(), ["b"]);
 }
