@@ -119,8 +119,10 @@ impl<'a> Visitors<'a> {
             self.all[number].jar = client.jar;
             return Ok(());
         }
+        // A node that cannot rule a session out accepts its logout, so that would prove nothing.
+        let may_log_out = !self.is_disturbed || self.all[number].expected != Expected::Ended;
         match fastrand::u8(..20) {
-            0 => self.request(number, node, asks, "/logout"),
+            0 if may_log_out => self.request(number, node, asks, "/logout"),
             1..4 => self.sign_in(node, asks, self.all.len(), Kind::NewestDevice),
             4..12 => self.request(number, node, asks, "/incr"),
             _ => self.request(number, node, asks, "/count"),
