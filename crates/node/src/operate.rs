@@ -73,7 +73,7 @@ async fn await_status(
                 "{unfinished} after {} s; follow it with `replica-node status` (health of {}: {})",
                 limit.as_secs(),
                 operator.node(),
-                text(&status["health"])
+                text(&status["health"]).replace(char::is_control, " ")
             )
             .into());
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use replica::operate::Request;
 use serde_json::Value;
 use transport::Operator;
@@ -60,72 +61,79 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
 /// node, because each one keeps its own list of lost nodes.
 async fn remove(args: &OperateArgs, voter: &Operator, node: &str, accept_loss: bool) -> Result<()> {
     let mut status = ask(voter, &Request::Status).await?;
-    let member = members_in(&status).find(|it| it["name"] == node || it["address"] == node);
-    let name = member.map(|member| text(&member["name"]));
-    if let Some(name) = name.clone() {
-        let removed = ask(voter, &Request::Remove { name, accept_loss }).await?;
+    let member =
+        members_in(&status).find(|it| it["name"] == node || it["address"] == node).cloned();
+    let mut addresses = BTreeSet::new();
+    if let Some(member) = &member {
+        let request = Request::Remove { name: text(&member["name"]), accept_loss };
+        let removed = ask(voter, &request).await?;
         status = await_epoch(voter, removed["epoch"].as_u64()).await?;
+        addresses.insert(text(&member["address"]));
     }
+    addresses.extend(lost_addresses(&status, node));
 
+    let mut problems = Vec::new();
     let mut others = Vec::new();
-    let mut unasked = Vec::new();
-    for member in members_in(&status) {
-        if member["name"] == status["name"]
-            || name.as_ref().is_some_and(|it| member["name"] == **it)
-        {
-            continue;
-        }
-        match connect(args, &text(&member["address"])).await {
-            Ok(other) => others.push(other),
-            Err(error) => unasked.push(format!("{}: {error}", text(&member["name"]))),
+    let peers = members_in(&status).filter(|peer| peer["name"] != status["name"]);
+    for visited in join_all(peers.map(|peer| visit(args, peer, status["epoch"].as_u64()))).await {
+        match visited {
+            Ok((other, its_status)) => {
+                addresses.extend(lost_addresses(&its_status, node));
+                others.push(other);
+            }
+            Err(error) => problems.push(error.to_string()),
         }
     }
-    let all: Vec<&Operator> = others.iter().chain([voter]).collect();
-    let was_lost = forget(&all, node, status["epoch"].as_u64()).await;
-    for other in others {
-        other.close().await;
+    // A member that has started after the failure knows only the address.
+    for operator in others.iter().chain([voter]) {
+        for address in &addresses {
+            if let Err(error) = ask(operator, &Request::Forget { address: address.clone() }).await {
+                problems.push(error.to_string());
+            }
+        }
     }
+    join_all(others.into_iter().map(Operator::close)).await;
 
-    if !was_lost? && name.is_none() {
+    if addresses.is_empty() {
         // The node refuses this, says why, and logs the attempt.
         ask(voter, &Request::Remove { name: node.to_owned(), accept_loss }).await?;
     }
-    if unasked.is_empty() {
+    if problems.is_empty() {
         return Ok(());
     }
-    let problem = format!(
-        "some members may still report {} as missing ({}); repeat the command with --node for each",
+    let warning = format!(
+        "some members may still report {} as missing; repeat the command with --node for each ({})",
         node.escape_debug(),
-        unasked.join("; ")
+        problems.join("; ").replace(char::is_control, " ")
     );
-    if name.is_none() {
-        return Err(problem.into());
+    if member.is_none() {
+        return Err(warning.into());
     }
     // The member is removed, which was the purpose.
-    eprintln!("{problem}");
+    eprintln!("{warning}");
     Ok(())
 }
 
-/// Returns false if none of these members has lost that node.
-async fn forget(members: &[&Operator], node: &str, epoch: Option<u64>) -> Result<bool> {
-    // A member that has started after the failure knows only the address.
-    let mut addresses = BTreeSet::new();
-    let mut lists = Vec::new();
-    for member in members {
-        let lost = await_epoch(member, epoch).await?["lost_nodes"].take();
-        for (address, name) in lost.as_object().into_iter().flatten() {
-            if address == node || name == node {
-                addresses.insert(address.clone());
-            }
+/// Connects to a member, and returns its status once it has the view of this epoch.
+async fn visit(
+    args: &OperateArgs,
+    member: &Value,
+    epoch: Option<u64>,
+) -> Result<(Operator, Value)> {
+    let operator = connect(args, &text(&member["address"])).await?;
+    let status = await_epoch(&operator, epoch).await?;
+    Ok((operator, status))
+}
+
+/// The addresses at which the node with this status misses the one with that name or address.
+fn lost_addresses(status: &Value, node: &str) -> Vec<String> {
+    let mut addresses = Vec::new();
+    for (address, name) in status["lost_nodes"].as_object().into_iter().flatten() {
+        if address == node || name == node {
+            addresses.push(address.clone());
         }
-        lists.push(lost);
     }
-    for (member, lost) in members.iter().zip(lists) {
-        for address in addresses.iter().filter(|address| lost.get(address).is_some()) {
-            ask(member, &Request::Forget { address: address.clone() }).await?;
-        }
-    }
-    Ok(!addresses.is_empty())
+    addresses
 }
 
 async fn await_epoch(member: &Operator, epoch: Option<u64>) -> Result<Value> {

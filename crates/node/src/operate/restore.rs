@@ -13,13 +13,17 @@ use crate::{Result, print_line};
 /// `restore`
 pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
     run(connect(&args.operate, &args.operate.node), async |operator| {
-        let limit = Duration::from_secs(args.wait);
-        if args.yes {
-            // Until the node has found the others, all their logs seem to be missing.
-            let unfinished = "nothing was restored, because the node is in no cluster";
-            await_status(operator, limit, unfinished, is_member).await?;
+        let mut status = ask(operator, &Request::Status).await?;
+        // Until the node has found the others, all their logs seem to be missing.
+        if !is_member(&status) {
+            return Err(format!(
+                "nothing was restored, because the node is in no cluster; try again when it is \
+                 ({})",
+                text(&status["health"]).replace(char::is_control, " ")
+            )
+            .into());
         }
-        let waiting = ask(operator, &Request::Status).await?["restore"].take();
+        let waiting = status["restore"].take();
         let missing = comma_list(&waiting["missing_logs"]);
         if missing.is_empty() {
             print_line("no session waits for a missing log");
@@ -37,7 +41,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         }
         ask(operator, &Request::Restore).await?;
         let unfinished = "the restore was accepted, but has not finished";
-        await_status(operator, limit, unfinished, |status| {
+        await_status(operator, Duration::from_secs(args.wait), unfinished, |status| {
             let is_ready = status["state"] == "ready" || status["state"] == "degraded";
             is_ready && status["restore"].is_null()
         })

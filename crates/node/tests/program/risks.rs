@@ -98,7 +98,7 @@ fn a_restore_fails_while_the_node_is_in_no_cluster() {
     let mut command = node(&secret, &[address], address);
     let waiting = Process::start(command.env("REPLICA__CLUSTER__EXPECT", "2")).unwrap();
     waiting.wait_for_error("waiting for nodes").unwrap();
-    let refusal = refused(&mut operate(&secret, address, &["restore", "--yes", "--wait", "1"]));
+    let refusal = refused(&mut operate(&secret, address, &["restore", "--yes"]));
     assert!(refusal.contains("in no cluster") && refusal.contains("1 of 2 are up"), "{refusal}");
 }
 
