@@ -1,27 +1,47 @@
 #!/bin/sh
-# Usage: tomcat.sh FILE
+# Usage: tomcat.sh FILE [TOMCAT]
 #
 # Builds Tomcat's session manager as the jar FILE. `cargo x dist`, the tests and the benchmark all
-# build it here. CATALINA_HOME names a Tomcat 10.1; the default is Debian's.
+# build it here. TOMCAT is the folder of a Tomcat 9, 10.1 or 11, or what the names of Debian's jars
+# begin with, such as /usr/share/java/tomcat9. The default is CATALINA_HOME, or Debian's Tomcat 10.1.
+# A jar that is built for 10.1 or 11 runs on both.
 set -eu
-file=${1:?usage: tomcat.sh FILE}
+file=${1:?usage: tomcat.sh FILE [TOMCAT]}
+tomcat=${2:-${CATALINA_HOME:-/usr/share/tomcat10}}
 root=$(dirname "$0")/../..
-tomcat=${CATALINA_HOME:-/usr/share/tomcat10}
 
-if ! command -v javac >/dev/null || [ ! -f "$tomcat/lib/catalina.jar" ]; then
-    echo "error: the jar needs a JDK 17 or later, and Tomcat 10.1 in $tomcat or CATALINA_HOME." \
-        "On Debian: apt-get install default-jdk-headless tomcat10-common" >&2
+if [ -f "$tomcat/lib/catalina.jar" ]; then
+    servlet_api=$tomcat/lib/servlet-api.jar
+    class_path=$tomcat/bin/tomcat-juli.jar
+    for library in catalina tomcat-api tomcat-coyote tomcat-util; do
+        class_path=$class_path:$tomcat/lib/$library.jar
+    done
+else
+    servlet_api=$tomcat-servlet-api.jar
+    class_path=$tomcat-juli.jar
+    for library in catalina api coyote util; do
+        class_path=$class_path:$tomcat-$library.jar
+    done
+fi
+if ! command -v javac >/dev/null || [ ! -f "$servlet_api" ]; then
+    echo "error: the jar needs a JDK 11 or later, and a Tomcat in $tomcat. On Debian:" \
+        "apt-get install default-jdk-headless tomcat10-common libtomcat9-java" >&2
     exit 1
 fi
 
-class_path=$tomcat/bin/tomcat-juli.jar
-for library in catalina servlet-api tomcat-api tomcat-coyote tomcat-util; do
-    class_path=$class_path:$tomcat/lib/$library.jar
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+mkdir -p "$work/sources" "$work/classes/META-INF"
+# Tomcat 9 has the Servlet API under its earlier name.
+package=jakarta
+if jar --list --file "$servlet_api" | grep -q '^javax/servlet/'; then
+    package=javax
+fi
+for source in "$root"/crates/tomcat/src/replica/tomcat/*.java; do
+    sed "s/^import jakarta\./import $package./" "$source" >"$work/sources/${source##*/}"
 done
-classes=$(mktemp -d)
-trap 'rm -rf "$classes"' EXIT
-javac -Xlint:all -Werror --release 17 -d "$classes" --class-path "$class_path" \
-    "$root"/crates/tomcat/src/replica/tomcat/*.java
-mkdir "$classes/META-INF"
-cp "$root/LICENSE-APACHE" "$root/LICENSE-MIT" "$classes/META-INF"
-jar --create --file "$file" -C "$classes" .
+# Tomcat's jars name annotations and further jars that only its own build has.
+javac -Xlint:all,-classfile,-path -Werror -encoding UTF-8 --release 11 -d "$work/classes" \
+    --class-path "$class_path:$servlet_api" "$work"/sources/*.java
+cp "$root/LICENSE-APACHE" "$root/LICENSE-MIT" "$work/classes/META-INF"
+jar --create --file "$file" -C "$work/classes" .

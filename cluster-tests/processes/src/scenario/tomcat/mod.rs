@@ -28,11 +28,11 @@ pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
     let checks = checks![
         sessions::the_examples_of_tomcat_work,
-        sessions::every_tomcat_sees_each_change_and_one_tells_the_listeners,
+        sessions::every_tomcat_sees_each_change_and_tells_its_listeners,
         sessions::a_client_cannot_choose_its_id,
         sessions::applications_have_separate_sessions,
         sessions::filters_apply_to_reads,
-        sessions::a_value_that_cannot_be_stored_gets_a_clear_error,
+        sessions::a_value_that_cannot_be_stored_stays_on_its_tomcat,
         sessions::a_session_times_out_once_and_not_while_it_is_used,
         logins::the_form_login_of_the_examples_works,
         logins::a_form_login_keeps_its_saved_request,

@@ -13,9 +13,14 @@ const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 /// Another Tomcat has the attribute while the request that has sent its response still runs.
 pub(super) fn no_response_leaves_before_the_write(site: &mut Site) -> Result<()> {
     let mut browser = site.log_in(0, "fay")?;
-    for way in ["flush", "close", "large", "redirect", "forward", "async", "sendError"] {
+    for way in ["flush", "close", "large", "async"] {
         let read = || browser.clone().expect(1, &format!("get?k={way}"), "set");
         browser.hold(0, &format!("leave?k={way}&after"), read).context(way)?;
+    }
+    // These leave only when the servlet returns.
+    for way in ["redirect", "forward", "sendError"] {
+        browser.get(0, &format!("leave?k={way}"))?;
+        browser.expect(1, &format!("get?k={way}"), "set").context(way)?;
     }
     // The error page has set this one.
     browser.expect_everywhere("get?k=error", "shown")
@@ -94,13 +99,15 @@ pub(super) fn a_slow_request_revives_no_session(site: &mut Site) -> Result<()> {
 
 pub(super) fn parallel_logouts_tell_the_listeners_once(site: &mut Site) -> Result<()> {
     const SESSIONS: usize = 10;
-    for _ in 0..SESSIONS {
-        let mut browser = site.log_in(0, "ida")?;
+    for application in ["shop", "other"].repeat(SESSIONS) {
+        let mut browser = site.browser(application);
+        browser.text(0, "login?user=ida")?;
         browser.expect_everywhere("get?k=user", "ida")?;
         let log_out = |node, _: IsOver<'_>| browser.clone().text(node, "logout").map(drop);
         in_background(NODES, log_out, || ()).0.into_iter().collect::<Result<()>>()?;
     }
-    let count = site.count_events("destroyed ida")?;
-    ensure!(count == SESSIONS, "the listeners have noted {count} ends of {SESSIONS} sessions");
+    site.expect_events("destroyed ida", SESSIONS)?;
+    let count: usize = site.count_events("other", "destroyed ida")?.iter().sum();
+    ensure!(count == SESSIONS, "the listeners of /other have noted {count} ends");
     Ok(())
 }

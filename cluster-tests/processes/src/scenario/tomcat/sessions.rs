@@ -32,9 +32,7 @@ pub(super) fn the_examples_of_tomcat_work(site: &mut Site) -> Result<()> {
     wait_until("Tomcat warns", || site.tomcats[0].has_logged("attribute [cb]"))
 }
 
-pub(super) fn every_tomcat_sees_each_change_and_one_tells_the_listeners(
-    site: &mut Site,
-) -> Result<()> {
+pub(super) fn every_tomcat_sees_each_change_and_tells_its_listeners(site: &mut Site) -> Result<()> {
     let mut browser = site.log_in(0, "ada")?;
     browser.expect_everywhere("get?k=user", "ada")?;
     browser.expect(1, "set?k=gr%C3%B6%C3%9Fe&v=%E2%82%AC", "null")?;
@@ -54,8 +52,7 @@ pub(super) fn every_tomcat_sees_each_change_and_one_tells_the_listeners(
 
     let id = before.id();
     for event in [format!("created {id}"), format!("changed {id}"), "destroyed ada".to_owned()] {
-        let count = site.count_events(&event)?;
-        ensure!(count == 1, "the listeners have noted {event:?} {count} times");
+        site.expect_events(&event, 1)?;
     }
     Ok(())
 }
@@ -104,22 +101,30 @@ pub(super) fn filters_apply_to_reads(site: &mut Site) -> Result<()> {
     browser.expect(0, "get?k=hidden2", "null")
 }
 
-pub(super) fn a_value_that_cannot_be_stored_gets_a_clear_error(site: &mut Site) -> Result<()> {
+pub(super) fn a_value_that_cannot_be_stored_stays_on_its_tomcat(site: &mut Site) -> Result<()> {
     let mut browser = site.log_in(0, "eva")?;
     browser.text(0, "cart?k=cart")?;
-    for (path, cause) in [
-        ("object?k=cart", "Non-serializable attribute"),
-        ("objects?k=cart", "NotSerializableException: java.lang.Object"),
-        ("break?k=cart&v=x", "NotSerializableException: java.lang.Object"),
-        ("fill?k=cart&v=1500000", "too large"),
-        ("fill?k=cart&v=9000000", "too large"),
+    // Tomcat itself refuses this one, with any manager.
+    let response = browser.get(0, "object?k=cart")?;
+    let is_clear = response.body.contains("Non-serializable attribute [cart]");
+    ensure!(response.status == 500 && is_clear, "a plain object: {response:?}");
+    browser.expect_everywhere("get?k=cart", "[]")?;
+
+    for (path, name, start, cause) in [
+        ("objects?", "list", "[java.lang.Object", "NotSerializableException: java.lang.Object"),
+        ("break?v=x&", "cart", "[x]", "NotSerializableException: java.lang.Object"),
+        ("fill?v=1500000&", "large", "xxx", "too large"),
+        ("fill?v=9000000&", "huge", "xxx", "too large"),
     ] {
-        let response = browser.get(0, path)?;
-        let is_clear = response.body.contains("[cart]") && response.body.contains(cause);
-        ensure!(response.status == 500 && is_clear, "{path}: {response:?}");
-        browser.expect_everywhere("get?k=cart", "[]")?;
+        browser.text(0, &format!("{path}k={name}"))?;
+        browser.expect(2, &format!("get?k={name}"), "null")?;
+        let kept = browser.text(0, &format!("get?k={name}"))?;
+        ensure!(kept.starts_with(start), "{name} has not stayed on its Tomcat");
+        let warning = format!("attribute [{name}] stays on this Tomcat");
+        let is_warning = |line: &String| line.contains(&warning) && line.contains(cause);
+        wait_until(&warning, || site.tomcats[0].log().iter().any(is_warning))?;
     }
-    Ok(())
+    browser.expect_everywhere("get?k=user", "eva")
 }
 
 pub(super) fn a_session_times_out_once_and_not_while_it_is_used(site: &mut Site) -> Result<()> {
@@ -144,13 +149,13 @@ pub(super) fn a_session_times_out_once_and_not_while_it_is_used(site: &mut Site)
     wait_for_the_end_of(site, "idle")?;
     ensure!(used.elapsed() >= TIMEOUT, "it has ended {:?} after its use", used.elapsed());
     browser.expect_everywhere("get?k=user", "nobody")?;
-    ensure!(site.count_events("destroyed idle")? == 1, "several Tomcats have told the listeners");
+    site.expect_events("destroyed idle", 1)?;
     endless.expect_everywhere("get?k=user", "endless")
 }
 
 /// Waits until a listener has noted the end of a user's session. It does not use the session.
 pub(super) fn wait_for_the_end_of(site: &Site, user: &str) -> Result<()> {
     let event = format!("destroyed {user}");
-    let noted = || site.count_events(&event).ok().filter(|count| *count > 0);
+    let noted = || site.count_events("shop", &event).ok().filter(|counts| *counts != [0; NODES]);
     wait_for_within(&event, crate::wait::TIMEOUT, POLL_INTERVAL, noted).map(drop)
 }

@@ -21,6 +21,9 @@ pub(super) const GUARDED: usize = 1;
 const FILTERS: &str = r#"sessionAttributeNameFilter="(?!hidden).*"
     sessionAttributeValueClassNameFilter="java\.lang\.String|java\.util\.ArrayList""#;
 
+/// In `/other`, only one Tomcat tells its listeners of an event.
+const ONCE: &str = r#"notifySessionListenersOnReplication="false""#;
+
 /// Each Tomcat has `/examples`, and `Shop.java` as `/shop` and as `/other`. The first reaches its
 /// node by TCP, the second with a password, and the third by a Unix socket.
 pub(super) struct Site {
@@ -56,7 +59,7 @@ impl Site {
             let tomcat = installation.create_tomcat(http, &each_second)?;
             tomcat.deploy_shop("shop", "", "")?;
             // It keeps its idle connections, because it never looks for timeouts.
-            let other = format!(r#"{access} {filters} processExpiresFrequency="100000""#);
+            let other = format!(r#"{access} {filters} {ONCE} processExpiresFrequency="100000""#);
             tomcat.deploy_shop("other", r#"sessionCookiePath="/""#, &manager(listen, &other)?)?;
             if node == GUARDED {
                 tomcat.deploy_shop("no-password", "", &manager(listen, "")?)?;
@@ -84,14 +87,28 @@ impl Site {
         Ok(browser)
     }
 
-    /// How often the listeners of `/shop` have noted an event, on all Tomcats together.
-    pub(super) fn count_events(&self, event: &str) -> Result<usize> {
-        let mut count = 0;
+    /// How often the listeners of an application have noted an event, on each Tomcat.
+    pub(super) fn count_events(
+        &self,
+        application: &'static str,
+        event: &str,
+    ) -> Result<Vec<usize>> {
+        let mut counts = Vec::new();
         for node in 0..NODES {
-            let events = self.browser("shop").text(node, "events")?;
-            count += events.lines().filter(|line| *line == event).count();
+            let events = self.browser(application).text(node, "events")?;
+            counts.push(events.lines().filter(|line| *line == event).count());
         }
-        Ok(count)
+        Ok(counts)
+    }
+
+    /// Waits until the listeners of `/shop` have noted an event exactly so often on each Tomcat.
+    pub(super) fn expect_events(&self, event: &str, expected: usize) -> Result<()> {
+        let counts = wait_for(&format!("each Tomcat has noted {event:?}"), || {
+            let counts = self.count_events("shop", event).ok()?;
+            counts.iter().all(|count| *count >= expected).then_some(counts)
+        })?;
+        ensure!(counts == [expected; NODES], "the listeners have noted {event:?} {counts:?} times");
+        Ok(())
     }
 
     pub(super) fn ask_node(&self, command: &str) -> Result<String> {

@@ -4,16 +4,21 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
 import java.net.SocketTimeoutException;
-import java.net.UnixDomainSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Deque;
 import java.util.List;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import org.apache.catalina.Context;
 import replica.tomcat.NodeConnection.ErrorReply;
 
 /** Sends commands to the node through a pool with at most one connection for each thread. */
 final class NodeClient {
+    static final String DEFAULT_NODE = "127.0.0.1:6379";
+
+    /** By default, a node answers or gives up within this time. */
+    static final int DEFAULT_TIMEOUT_MS = 10_000;
+
     private static final String UNIX = "unix:";
 
     private final String node;
@@ -23,10 +28,14 @@ final class NodeClient {
     private final Deque<NodeConnection> idle = new ConcurrentLinkedDeque<>();
 
     /** The password file is null if the port has no password. */
-    NodeClient(String node, Path passwordFile, int timeoutMs) {
+    NodeClient(Context context, String node, String passwordFile, int timeoutMs) {
         this.node = node;
         this.address = parse(node);
-        this.passwordFile = passwordFile;
+        if (passwordFile == null || passwordFile.isEmpty()) {
+            this.passwordFile = null;
+        } else {
+            this.passwordFile = context.getCatalinaBase().toPath().resolve(passwordFile);
+        }
         this.timeoutMs = timeoutMs;
     }
 
@@ -37,6 +46,11 @@ final class NodeClient {
      * @throws NodeUnavailableException for any other failure
      */
     List<Object> send(List<List<?>> commands) {
+        return sendExpecting(null, commands);
+    }
+
+    /** Like {@link #send}, but returns an error with this ending as a reply. */
+    List<Object> sendExpecting(String errorEnding, List<List<?>> commands) {
         List<Object> replies;
         try {
             replies = exchange(commands);
@@ -45,8 +59,11 @@ final class NodeClient {
                     + "). Check that replica-node runs with this address as resp.listen.", e);
         }
         for (Object reply : replies) {
-            if (reply instanceof ErrorReply error) {
-                throw toException(error);
+            if (reply instanceof ErrorReply) {
+                ErrorReply error = (ErrorReply) reply;
+                if (errorEnding == null || !error.text.endsWith(errorEnding)) {
+                    throw toException(error);
+                }
             }
         }
         return replies;
@@ -60,7 +77,7 @@ final class NodeClient {
 
     private static SocketAddress parse(String node) {
         if (node.startsWith(UNIX)) {
-            return UnixDomainSocketAddress.of(node.substring(UNIX.length()));
+            return UnixSockets.address(node.substring(UNIX.length()));
         }
         if (node.matches(".+:[0-9]{1,5}")) {
             int colon = node.lastIndexOf(':');
@@ -101,15 +118,17 @@ final class NodeClient {
         }
     }
 
-    private NodeConnection connect() throws IOException {
+    /** Opens a connection outside of the pool. */
+    NodeConnection connect() throws IOException {
         if (passwordFile == null) {
             return new NodeConnection(address, timeoutMs);
         }
         List<?> auth = List.of("AUTH", readPassword());
         NodeConnection connection = new NodeConnection(address, timeoutMs);
         try {
-            if (connection.send(List.of(auth)).get(0) instanceof ErrorReply error) {
-                throw wrongPassword(error);
+            Object reply = connection.send(List.of(auth)).get(0);
+            if (reply instanceof ErrorReply) {
+                throw wrongPassword((ErrorReply) reply);
             }
             return connection;
         } catch (IOException | RuntimeException e) {
@@ -128,18 +147,18 @@ final class NodeClient {
     }
 
     private RuntimeException toException(ErrorReply error) {
-        if (error.text().startsWith("NOAUTH")) {
+        if (error.text.startsWith("NOAUTH")) {
             return wrongPassword(error);
         }
-        String message = "The node at " + node + " answers: " + error.text();
-        if (error.text().matches("ERR .*(too large|too many fields).*")) {
+        String message = "The node at " + node + " answers: " + error.text;
+        if (error.text.matches("ERR .*(too large|too many fields).*")) {
             return new IllegalArgumentException(message);
         }
         return new NodeUnavailableException(message, null);
     }
 
     private NodeUnavailableException wrongPassword(ErrorReply error) {
-        return new NodeUnavailableException("The node at " + node + " answers: " + error.text()
+        return new NodeUnavailableException("The node at " + node + " answers: " + error.text
                 + " The Manager's passwordFile must match the node's resp.password_file.", null);
     }
 }

@@ -9,7 +9,6 @@ import java.net.InetSocketAddress;
 import java.net.ProtocolException;
 import java.net.SocketAddress;
 import java.net.SocketTimeoutException;
-import java.net.StandardProtocolFamily;
 import java.net.StandardSocketOptions;
 import java.nio.ByteBuffer;
 import java.nio.channels.SelectionKey;
@@ -24,7 +23,13 @@ import java.util.List;
  */
 final class NodeConnection {
     /** A reply that refuses a command. Its first word is the kind of the error. */
-    record ErrorReply(String text) {}
+    static final class ErrorReply {
+        final String text;
+
+        ErrorReply(String text) {
+            this.text = text;
+        }
+    }
 
     private static final int BUFFER_BYTES = 8192;
     private static final byte[] LINE_END = {'\r', '\n'};
@@ -41,7 +46,7 @@ final class NodeConnection {
             if (address instanceof InetSocketAddress) {
                 channel = SocketChannel.open().setOption(StandardSocketOptions.TCP_NODELAY, true);
             } else {
-                channel = SocketChannel.open(StandardProtocolFamily.UNIX);
+                channel = UnixSockets.open();
             }
             selector = Selector.open();
             key = channel.configureBlocking(false).register(selector, 0);
@@ -69,6 +74,16 @@ final class NodeConnection {
         return readReplies(commands.size());
     }
 
+    /** Waits without a limit for a message to a subscriber. {@link #close} ends the wait. */
+    Object receive() throws IOException {
+        key.interestOps(SelectionKey.OP_READ);
+        while (!input.hasRemaining() && selector.select(ready -> {}) == 0) {
+            // An interrupt would end each further wait at once.
+            Thread.interrupted();
+        }
+        return readReply();
+    }
+
     void close() {
         try {
             if (selector != null) {
@@ -87,7 +102,7 @@ final class NodeConnection {
         for (List<?> command : commands) {
             writeLine(output, utf8("*" + command.size()));
             for (Object argument : command) {
-                byte[] bytes = argument instanceof byte[] binary ? binary : utf8(argument);
+                byte[] bytes = argument instanceof byte[] ? (byte[]) argument : utf8(argument);
                 writeLine(output, utf8("$" + bytes.length));
                 writeLine(output, bytes);
             }
@@ -113,14 +128,20 @@ final class NodeConnection {
     }
 
     private Object readReply() throws IOException {
-        return switch (readByte()) {
-            case '+' -> utf8(readLine());
-            case '-' -> new ErrorReply(readLine());
-            case ':' -> Long.valueOf(readLine());
-            case '$' -> readString(Integer.parseInt(readLine()));
-            case '*' -> readReplies(Integer.parseInt(readLine()));
-            default -> throw new ProtocolException("this is not a Redis port");
-        };
+        switch (readByte()) {
+            case '+':
+                return utf8(readLine());
+            case '-':
+                return new ErrorReply(readLine());
+            case ':':
+                return Long.valueOf(readLine());
+            case '$':
+                return readString(Integer.parseInt(readLine()));
+            case '*':
+                return readReplies(Integer.parseInt(readLine()));
+            default:
+                throw new ProtocolException("this is not a Redis port");
+        }
     }
 
     private byte[] readString(int length) throws IOException {

@@ -1,11 +1,13 @@
 package replica.tomcat;
 
-import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import org.apache.catalina.Authenticator;
 import org.apache.catalina.Context;
+import org.apache.catalina.DistributedManager;
 import org.apache.catalina.LifecycleException;
 import org.apache.catalina.LifecycleState;
 import org.apache.catalina.Session;
@@ -13,6 +15,8 @@ import org.apache.catalina.Valve;
 import org.apache.catalina.session.ManagerBase;
 import org.apache.catalina.session.StandardSession;
 import org.apache.juli.logging.Log;
+import replica.tomcat.SessionContent.Arrival;
+import replica.tomcat.SessionStore.Snapshot;
 
 /**
  * Keeps the sessions of a web application on the {@code replica-node} beside this Tomcat.
@@ -21,7 +25,7 @@ import org.apache.juli.logging.Log;
  * <p>The inherited map has a copy of each session that this Tomcat has served. Parallel requests
  * share that copy, as with any manager, and each lookup brings it up to date.
  */
-public final class ReplicaManager extends ManagerBase {
+public final class ReplicaManager extends ManagerBase implements DistributedManager {
     /** Tomcat's ids have 32 characters and a route. The port refuses names beyond 1 KiB. */
     private static final int ID_LENGTH_MAX = 256;
 
@@ -30,14 +34,20 @@ public final class ReplicaManager extends ManagerBase {
 
     private final Set<String> warnings = ConcurrentHashMap.newKeySet();
 
-    private String node = "127.0.0.1:6379";
+    /** The copies by their time of creation, which stays when another Tomcat changes the id. */
+    private final Map<Long, List<ReplicaSession>> copiesByCreation = new ConcurrentHashMap<>();
+
+    private String node = NodeClient.DEFAULT_NODE;
     private String passwordFile;
-    /** By default, a node answers or gives up within this time. */
-    private int timeout = 10_000;
+    private int timeout = NodeClient.DEFAULT_TIMEOUT_MS;
+    private boolean notifySessionListenersOnReplication = true;
+    private boolean notifyListenersOnReplication = true;
 
     private NodeClient client;
     private SessionStore store;
     private ValueCodec codec;
+    private SessionExpiry expiry;
+    private EndSubscriber subscriber;
 
     public String getNode() {
         return node;
@@ -66,6 +76,24 @@ public final class ReplicaManager extends ManagerBase {
         this.timeout = timeout;
     }
 
+    public boolean isNotifySessionListenersOnReplication() {
+        return notifySessionListenersOnReplication;
+    }
+
+    /** Sets whether listeners hear of a creation, a new id or an end on another Tomcat. */
+    public void setNotifySessionListenersOnReplication(boolean notify) {
+        this.notifySessionListenersOnReplication = notify;
+    }
+
+    public boolean isNotifyListenersOnReplication() {
+        return notifyListenersOnReplication;
+    }
+
+    /** Sets whether listeners hear of the attributes that another Tomcat sets or removes. */
+    public void setNotifyListenersOnReplication(boolean notify) {
+        this.notifyListenersOnReplication = notify;
+    }
+
     @Override
     public String getName() {
         return "ReplicaManager";
@@ -75,9 +103,15 @@ public final class ReplicaManager extends ManagerBase {
     @Override
     public void setContext(Context context) {
         super.setContext(context);
-        if (context != null && indexOfValve(ReplicaValve.class) < 0) {
-            context.getPipeline().addValve(new ReplicaValve());
+        if (context == null) {
+            return;
         }
+        for (Valve valve : context.getPipeline().getValves()) {
+            if (valve instanceof ReplicaValve) {
+                return;
+            }
+        }
+        context.getPipeline().addValve(new ReplicaValve());
     }
 
     @Override
@@ -86,19 +120,14 @@ public final class ReplicaManager extends ManagerBase {
         if (timeout <= 0) {
             throw new LifecycleException("timeout=\"" + timeout + "\" must be at least 1 (ms).");
         }
-        int authenticator = indexOfValve(Authenticator.class);
-        if (authenticator >= 0 && authenticator < indexOfValve(ReplicaValve.class)) {
-            log().warn("Requests will get 500 instead of 503 while the node is unavailable. In "
-                    + "context.xml, put the <Manager> before the <Valve> of the authenticator.");
-        }
         Context context = getContext();
-        Path password = null;
-        if (passwordFile != null && !passwordFile.isEmpty()) {
-            password = context.getCatalinaBase().toPath().resolve(passwordFile);
-        }
-        client = new NodeClient(node, password, timeout);
-        store = new SessionStore(client, context.getParent().getName() + context.getName());
+        client = new NodeClient(context, node, passwordFile, timeout);
+        store = new SessionStore(client, context);
         codec = new ValueCodec(context, getSessionAttributeValueClassNamePattern());
+        expiry = new SessionExpiry(this);
+        ScopeValve.install(getEngine());
+        subscriber = new EndSubscriber(client, store.channel(), expiry::handleEnd);
+        subscriber.start();
         try {
             client.send(List.of(List.of("PING")));
             log().info("The sessions of [" + context.getName() + "] are on the node at " + node);
@@ -109,11 +138,19 @@ public final class ReplicaManager extends ManagerBase {
         setState(LifecycleState.STARTING);
     }
 
-    /** The sessions live on, so no listener is told. */
+    /** The sessions live on, so no listener of the application is told. */
     @Override
     protected void stopInternal() throws LifecycleException {
         setState(LifecycleState.STOPPING);
+        if (subscriber != null) {
+            subscriber.stop();
+        }
+        for (Session copy : findSessions()) {
+            // Single sign-on would otherwise wait for the end of this copy for ever.
+            ((ReplicaSession) copy).fireSessionEvent(Session.SESSION_DESTROYED_EVENT, null);
+        }
         sessions.clear();
+        copiesByCreation.clear();
         if (client != null) {
             client.closeIdleConnections();
         }
@@ -130,51 +167,117 @@ public final class ReplicaManager extends ManagerBase {
         // The node has every change already.
     }
 
+    /** Applications that share a cookie ask for an id, and other Tomcats may know that id. */
+    @Override
+    public Session createSession(String id) {
+        RequestScope.requireNoFailure();
+        if (id == null || store.belongsToSibling(id)) {
+            return super.createSession(null);
+        }
+        ReplicaSession session = (ReplicaSession) super.createSession(id);
+        session.sync.savePending();
+        return session;
+    }
+
     /** Throws {@link NodeUnavailableException} rather than call a session absent that may exist. */
     @Override
     public Session findSession(String id) {
-        if (id == null || id.length() > ID_LENGTH_MAX || !getState().isAvailable()) {
+        if (!mayHave(id) || ConnectorLookups.hasFailed()) {
             return null;
         }
-        ReplicaSession session = (ReplicaSession) sessions.get(id);
-        if (session == null || !session.refresh()) {
-            session = fetch(id);
+        try {
+            ReplicaSession session = copyOf(id);
+            if (session == null || !session.sync.refresh() || !id.equals(session.getId())) {
+                session = fetch(id);
+            }
+            // A parallel request may have changed the id meanwhile.
+            boolean isFound = session != null && session.isValid() && id.equals(session.getId());
+            return isFound ? session : null;
+        } catch (NodeUnavailableException e) {
+            if (ConnectorLookups.absorb(e)) {
+                return null;
+            }
+            throw RequestScope.fail(e);
         }
-        // A parallel request may have changed the id meanwhile.
-        boolean isFound = session != null && session.isValid() && id.equals(session.getId());
-        return isFound ? session : null;
     }
 
-    /** Ends sessions that have timed out, and drops the copies of sessions that ended elsewhere. */
+    /** Tomcat undeploys an old version at 0, so a node that cannot answer counts as a session. */
+    @Override
+    public int getActiveSessionsFull() {
+        try {
+            return getSessionIdsFull().size();
+        } catch (NodeUnavailableException e) {
+            log().warn(e.getMessage());
+            return Math.max(1, getActiveSessions());
+        }
+    }
+
+    @Override
+    public Set<String> getSessionIdsFull() {
+        Set<String> ids = new HashSet<>(sessions.keySet());
+        if (getState().isAvailable()) {
+            store.scan(ids::addAll);
+        }
+        return ids;
+    }
+
     @Override
     public void processExpires() {
         long start = System.currentTimeMillis();
         client.closeIdleConnections();
-        try {
-            endSessions(List.copyOf(sessions.keySet()));
-            // After a restart, there are sessions of which no Tomcat has a copy.
-            if (store.claimScan(expiryPeriodMs())) {
-                String cursor = SessionStore.FIRST_PAGE;
-                while (cursor != null) {
-                    SessionStore.Page page = store.scan(cursor);
-                    endSessions(page.ids());
-                    cursor = page.cursor();
-                }
-            }
-        } catch (NodeUnavailableException e) {
-            log().warn(e.getMessage());
-        }
+        int delay = Math.max(1, getEngine().getBackgroundProcessorDelay());
+        expiry.run(1_000L * delay * getProcessExpiresFrequency());
         processingTime += System.currentTimeMillis() - start;
     }
 
     @Override
-    protected StandardSession getNewSession() {
-        return new ReplicaSession(this, store, codec);
+    public void add(Session session) {
+        super.add(session);
+        index((ReplicaSession) session);
     }
 
-    /** Unlike {@link #remove}, this leaves a later session with the same id alone. */
-    void forget(ReplicaSession session) {
-        sessions.remove(session.getIdInternal(), session);
+    /** Leaves a later session with the same id alone. */
+    @Override
+    public void remove(Session session, boolean update) {
+        if (sessions.getOrDefault(session.getIdInternal(), session) == session) {
+            super.remove(session, update);
+        }
+        copiesByCreation.computeIfPresent(session.getCreationTimeInternal(), (created, copies) -> {
+            List<ReplicaSession> left = new ArrayList<>(copies);
+            left.remove(session);
+            return left.isEmpty() ? null : left;
+        });
+    }
+
+    @Override
+    protected StandardSession getNewSession() {
+        return new ReplicaSession(this);
+    }
+
+    /** Gives a copy another id. A lookup of either id finds the copy, and waits for the lock. */
+    void move(ReplicaSession copy, String newId) {
+        String oldId = copy.getIdInternal();
+        sessions.put(newId, copy);
+        copy.assignId(newId);
+        if (!oldId.equals(newId)) {
+            sessions.remove(oldId, copy);
+        }
+    }
+
+    boolean mayHave(String id) {
+        return id != null && id.length() <= ID_LENGTH_MAX && getState().isAvailable();
+    }
+
+    ReplicaSession copyOf(String id) {
+        return (ReplicaSession) sessions.get(id);
+    }
+
+    SessionStore store() {
+        return store;
+    }
+
+    ValueCodec codec() {
+        return codec;
     }
 
     Log log() {
@@ -187,48 +290,43 @@ public final class ReplicaManager extends ManagerBase {
         }
     }
 
-    private int indexOfValve(Class<?> kind) {
-        Valve[] valves = getContext().getPipeline().getValves();
-        for (int i = 0; i < valves.length; i++) {
-            if (kind.isInstance(valves[i])) {
-                return i;
-            }
-        }
-        return -1;
+    private void index(ReplicaSession copy) {
+        copiesByCreation.merge(copy.getCreationTimeInternal(), List.of(copy), (copies, added) -> {
+            List<ReplicaSession> all = new ArrayList<>(copies);
+            all.addAll(added);
+            return all;
+        });
     }
 
     private ReplicaSession fetch(String id) {
-        SessionStore.Snapshot snapshot = store.read(id);
+        RequestScope.requireNoFailure();
+        Snapshot snapshot = store.read(id);
         if (snapshot == null) {
             return null;
         }
-        ReplicaSession fetched = new ReplicaSession(this, store, codec);
-        fetched.restore(id, snapshot);
+        // This Tomcat may have the session under an earlier id.
+        for (ReplicaSession copy : copiesByCreation.getOrDefault(snapshot.created, List.of())) {
+            if (copy.sync.refresh() && id.equals(copy.getId())) {
+                return copy;
+            }
+        }
+        ReplicaSession fetched = new ReplicaSession(this);
+        List<Arrival> attributes = fetched.sync.restore(snapshot);
+        if (!snapshot.fields.containsKey(Fields.SERVICE) && store.service.hasSiblings()) {
+            fetched.sync.claimForService();
+        }
         ReplicaSession rival = (ReplicaSession) sessions.putIfAbsent(id, fetched);
-        if (rival == null) {
-            return fetched;
+        if (rival != null) {
+            return rival.sync.refresh() ? rival : null;
         }
-        return rival.refresh() ? rival : null;
-    }
-
-    private void endSessions(List<String> ids) {
-        for (String id : store.selectEnded(ids)) {
-            if (sessions.get(id) instanceof ReplicaSession copy && copy.isBusy()) {
-                continue;
-            }
-            try {
-                // The lookup ends a session that has timed out, and drops a copy that is left over.
-                findSession(id);
-            } catch (NodeUnavailableException e) {
-                throw e;
-            } catch (RuntimeException e) {
-                log().error("A listener has failed at the end of a session.", e);
-            }
+        index(fetched);
+        Replay replay = new Replay(fetched, this);
+        replay.activate(attributes);
+        // A listener must not take a session that has timed out for the latest login of a user.
+        if (!snapshot.timer.hasRunOut()) {
+            replay.tellCreation();
+            replay.tellAttributes(attributes);
         }
-    }
-
-    private long expiryPeriodMs() {
-        int delay = Math.max(1, getEngine().getBackgroundProcessorDelay());
-        return 1_000L * delay * getProcessExpiresFrequency();
+        return fetched;
     }
 }

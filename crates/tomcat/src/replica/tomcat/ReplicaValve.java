@@ -2,15 +2,15 @@ package replica.tomcat;
 
 import jakarta.servlet.RequestDispatcher;
 import jakarta.servlet.ServletException;
-import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import org.apache.catalina.connector.Request;
 import org.apache.catalina.connector.Response;
 import org.apache.catalina.valves.ValveBase;
 
 /**
- * Stores the attributes that a request has changed in place, and answers 503 if the node is
- * unavailable. {@link ReplicaManager} installs it.
+ * Stores the changes of a request when the application returns. If the node is unavailable, the
+ * application's error page for 503 can still answer. {@link ReplicaManager} installs this valve in
+ * the context.
  */
 final class ReplicaValve extends ValveBase {
     /** Frameworks wrap an exception a few times. Causes may form a circle. */
@@ -22,55 +22,43 @@ final class ReplicaValve extends ValveBase {
 
     @Override
     public void invoke(Request request, Response response) throws IOException, ServletException {
-        try {
+        RequestScope scope = RequestScope.of(request);
+        if (scope == null) {
             getNext().invoke(request, response);
-            // Tomcat has caught the exceptions of the application.
-            if (isUnavailable(request.getAttribute(RequestDispatcher.ERROR_EXCEPTION))) {
-                sendUnavailable(request, response);
-            } else if (!request.isAsync()
-                    && request.getSessionInternal(false) instanceof ReplicaSession session) {
-                saveChangesInPlace(session, response);
-            }
-        } catch (NodeUnavailableException e) {
-            if (response.isCommitted()) {
-                // Tomcat breaks the connection, so the client sees that the response is incomplete.
-                throw e;
-            }
-            containerLog.warn(e.getMessage());
-            sendUnavailable(request, response);
+            return;
         }
-    }
-
-    private static void saveChangesInPlace(ReplicaSession session, Response response) {
         try {
-            session.saveChangesInPlace();
-        } catch (IllegalArgumentException e) {
-            // Otherwise Tomcat would send the application's page in place of the error.
-            if (!response.isCommitted()) {
-                response.resetBuffer(true);
-                response.setContentLength(-1);
+            if (scope.failure() == null || request.isAsync()) {
+                getNext().invoke(request, response);
             }
-            throw e;
+            // Tomcat has caught the exceptions of the application.
+            noteCause(scope, request.getAttribute(RequestDispatcher.ERROR_EXCEPTION));
+        } catch (NodeUnavailableException e) {
+            scope.noteFailure(e);
         }
+        if (request.isAsync()) {
+            return;
+        }
+        scope.saveAll(true);
+        if (scope.failure() == null || scope.isRefused) {
+            return;
+        }
+        if (response.isCommitted()) {
+            // Tomcat breaks the connection, so the client sees that the response is incomplete.
+            throw scope.failure();
+        }
+        request.removeAttribute(RequestDispatcher.ERROR_EXCEPTION);
+        scope.sendUnavailable();
     }
 
-    private static boolean isUnavailable(Object failure) {
-        for (int i = 0; i < CAUSES_MAX && failure instanceof Throwable thrown; i++) {
-            if (thrown instanceof NodeUnavailableException) {
-                return true;
+    /** The exception may come from another thread, which is not in the scope. */
+    private static void noteCause(RequestScope scope, Object exception) {
+        Object cause = exception;
+        for (int i = 0; i < CAUSES_MAX && cause instanceof Throwable; i++) {
+            if (cause instanceof NodeUnavailableException) {
+                scope.noteFailure((NodeUnavailableException) cause);
             }
-            failure = thrown.getCause();
-        }
-        return false;
-    }
-
-    /** Keeps the headers, because one may have the new id of the session. */
-    private static void sendUnavailable(Request request, Response response) throws IOException {
-        if (!response.isCommitted()) {
-            request.removeAttribute(RequestDispatcher.ERROR_EXCEPTION);
-            response.setContentLength(-1);
-            response.setHeader("Retry-After", "1");
-            response.sendError(HttpServletResponse.SC_SERVICE_UNAVAILABLE);
+            cause = ((Throwable) cause).getCause();
         }
     }
 }

@@ -2,66 +2,86 @@ package replica.tomcat;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.security.SecureRandom;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.function.Consumer;
+import org.apache.catalina.Context;
 
 /**
- * The sessions of one web application on the node. Later releases must read this layout.
+ * The keys of one web application on the node. Later releases must read this layout.
  *
- * <p>A session is the hash {@code tomcat:HOST/CONTEXT:ID}. Its fields {@code created} (Unix time in
- * milliseconds) and {@code interval} (seconds) are decimal numbers. {@link ReplicaSession} names
- * the other fields, and each holds one serialised object.
+ * <ul>
+ *   <li>{@code tomcat:HOST/CONTEXT:ID} is a session: a hash of {@link Fields}. The expiry of the
+ *       key is the {@link SessionTimer}, so the clocks of the Tomcats do not matter.
+ *   <li>{@code tomcat-end:HOST/CONTEXT:ID:CREATED} says for some minutes why a session has ended.
+ *   <li>{@code tomcat-moved:HOST/CONTEXT:ID} has the next id of a session for as long.
+ *   <li>{@code tomcat-scan:…} and {@code tomcat-route:…} give a task to one Tomcat.
+ * </ul>
  *
- * <p>Only {@link #create} writes {@code created}, and a hash without it is no session. So a late
- * write cannot undo a logout or bring back an old id.
- *
- * <p>The expiry of the key is the session's timer, so the clocks of the Tomcats do not matter.
+ * <p>The channel {@code tomcat-end:HOST/CONTEXT} announces each id that is no longer valid.
  */
 final class SessionStore {
     /** A session as the node has it. */
-    record Snapshot(long created, SessionTimer timer, Map<String, byte[]> fields) {}
+    static final class Snapshot {
+        final String id;
+        final long created;
+        final SessionTimer timer;
+        final Map<String, byte[]> fields;
 
-    /** The ids of a part of all sessions, and where the scan goes on; null at its end. */
-    record Page(List<String> ids, String cursor) {}
+        Snapshot(String id, long created, SessionTimer timer, Map<String, byte[]> fields) {
+            this.id = id;
+            this.created = created;
+            this.timer = timer;
+            this.fields = fields;
+        }
+    }
 
-    static final String FIRST_PAGE = "0";
+    /** The names of a session's fields, and the values of some markers. */
+    static final class Outline {
+        final Set<String> fields;
+        final Map<String, byte[]> markers;
+        final long ttlMs;
+
+        Outline(Set<String> fields, Map<String, byte[]> markers, long ttlMs) {
+            this.fields = fields;
+            this.markers = markers;
+            this.ttlMs = ttlMs;
+        }
+    }
+
+    /** Why a session has ended. The names are stored. */
+    enum End { LOGOUT, TIMEOUT }
+
+    private static final String FIRST_PAGE = "0";
 
     /** Commands or keys in one exchange. The port takes 1,024 commands before it is read. */
     private static final int BATCH_SIZE = 500;
 
-    /** A key outlives its session for this long, so that a Tomcat can still tell the listeners. */
-    private static final long GRACE_MS = 600_000;
+    /** A session leaves one route at most once in this time, so parallel requests cannot fork it. */
+    private static final long ROUTE_CLAIM_MS = 60_000;
 
-    /** Longer than two Tomcats take to delete one session at the same time. */
-    private static final long CLAIM_MS = 60_000;
+    final ServiceName service;
 
-    /** The highest value of resp.key_bytes_max. Far beyond it, the port would just disconnect. */
-    private static final int VALUE_BYTES_MAX = 2 << 20;
-
-    /** What PTTL answers for a key without an expiry: its creation is not finished. */
-    private static final long NO_EXPIRY = -1;
-
-    private static final String CREATED = "created";
-    private static final String INTERVAL = "interval";
+    /** The field that only this store writes. */
+    final String marker = Fields.MARKER + Long.toUnsignedString(new SecureRandom().nextLong(), 36);
 
     private final NodeClient node;
     private final String application;
 
-    SessionStore(NodeClient node, String application) {
+    SessionStore(NodeClient node, Context context) {
         this.node = node;
+        this.service = new ServiceName(context);
         // Otherwise a client's id could name a session of an application with a longer name.
-        this.application = application.replace(":", "%3A");
+        this.application = (context.getParent().getName() + context.getName()).replace(":", "%3A");
     }
 
-    SessionTimer create(String id, long created, int interval) {
-        SessionTimer timer = SessionTimer.start(interval);
-        send(List.of("HSET", key(id), CREATED, created, INTERVAL, interval), expire(id, timer));
-        return timer;
-    }
-
-    /** Returns null if there is no such session. */
+    /** Returns null if there is no such session, or if the session belongs to another Service. */
     Snapshot read(String id) {
         List<Object> replies = send(List.of("HGETALL", key(id)), List.of("PTTL", key(id)));
         List<?> pairs = (List<?>) replies.get(0);
@@ -69,93 +89,152 @@ final class SessionStore {
         for (int i = 0; i < pairs.size(); i += 2) {
             fields.put(text(pairs.get(i)), (byte[]) pairs.get(i + 1));
         }
-        byte[] created = fields.remove(CREATED);
-        byte[] interval = fields.remove(INTERVAL);
-        if (created == null || interval == null) {
+        byte[] created = fields.get(Fields.CREATED);
+        byte[] interval = fields.get(Fields.INTERVAL);
+        if (created == null || interval == null || service.isSibling(fields.get(Fields.SERVICE))) {
             return null;
         }
-        long remainingMs = remainingMs(replies.get(1));
-        SessionTimer timer = SessionTimer.resume(Integer.parseInt(text(interval)), remainingMs);
-        return new Snapshot(Long.parseLong(text(created)), timer, fields);
+        long ttlMs = (Long) replies.get(1);
+        SessionTimer timer = SessionTimer.resume(Integer.parseInt(text(interval)), ttlMs);
+        return new Snapshot(id, Long.parseLong(text(created)), timer, fields);
+    }
+
+    Outline outline(String id, List<String> markers) {
+        List<Object> get = new ArrayList<>(List.of("HMGET", key(id)));
+        get.addAll(markers);
+        List<Object> replies = send(List.of("HKEYS", key(id)), get, List.of("PTTL", key(id)));
+        Set<String> fields = new HashSet<>();
+        for (Object field : (List<?>) replies.get(0)) {
+            fields.add(text(field));
+        }
+        Map<String, byte[]> values = new HashMap<>();
+        for (int i = 0; i < markers.size(); i++) {
+            values.put(markers.get(i), (byte[]) ((List<?>) replies.get(1)).get(i));
+        }
+        return new Outline(fields, values, (Long) replies.get(2));
+    }
+
+    boolean belongsToSibling(String id) {
+        return service.hasSiblings()
+                && service.isSibling((byte[]) send(List.of("HGET", key(id), Fields.SERVICE)).get(0));
     }
 
     /**
-     * Sets a field, and takes it back if the session has ended. Applications that share a cookie
-     * use an id again; then {@code created} tells the sessions apart, unless it is null.
+     * Sets and removes fields in one round trip, and starts the timer unless that is null.
+     *
+     * @return the field {@code created} afterwards, or null if there is no session
+     * @throws IllegalArgumentException if the session would be too large; no field is set then
      */
-    void write(String id, Long created, String field, byte[] value) {
-        if (value.length > VALUE_BYTES_MAX) {
-            throw new IllegalArgumentException("It is too large: " + value.length + " bytes.");
-        }
-        List<?> write = List.of("HSET", key(id), field, value);
-        Object found = send(write, List.of("HGET", key(id), CREATED)).get(1);
-        if (found == null || (created != null && !text(found).equals(created.toString()))) {
-            remove(id, field);
-        }
-    }
-
-    void remove(String id, String field) {
-        send(List.of("HDEL", key(id), field));
-    }
-
-    SessionTimer setInterval(String id, int interval) {
-        write(id, null, INTERVAL, Integer.toString(interval).getBytes(UTF_8));
-        return restartTimer(id, interval);
-    }
-
-    SessionTimer restartTimer(String id, int interval) {
-        SessionTimer timer = SessionTimer.start(interval);
-        send(expire(id, timer));
-        return timer;
-    }
-
-    /** Fails as unavailable if a parallel request has ended or renamed the session. */
-    void rename(String id, String newId) {
-        try {
-            send(List.of("RENAME", key(id), key(newId)));
-        } catch (NodeUnavailableException e) {
-            if (e.getMessage().endsWith("no such key")) {
-                throw new NodeUnavailableException("Cannot change the id of a session, because a "
-                        + "parallel request has changed it or ended the session.", e);
+    Long write(String id, Map<String, byte[]> values, Collection<String> removals,
+            SessionTimer timer) {
+        List<List<?>> commands = new ArrayList<>();
+        if (!values.isEmpty()) {
+            List<Object> set = new ArrayList<>(List.of("HSET", key(id)));
+            for (Map.Entry<String, byte[]> value : values.entrySet()) {
+                set.add(value.getKey());
+                set.add(value.getValue());
             }
-            throw e;
+            commands.add(set);
         }
+        if (!removals.isEmpty()) {
+            List<Object> remove = new ArrayList<>(List.of("HDEL", key(id)));
+            remove.addAll(removals);
+            commands.add(remove);
+        }
+        if (timer != null) {
+            commands.add(expire(id, timer));
+        }
+        Object created = values.get(Fields.CREATED);
+        if (created == null) {
+            commands.add(List.of("HGET", key(id), Fields.CREATED));
+            created = node.send(commands).get(commands.size() - 1);
+        } else {
+            node.send(commands);
+        }
+        return created == null ? null : Long.valueOf(text(created));
     }
 
-    /** Deletes a session. Of all Tomcats that do so, one gets true. */
-    boolean delete(String id, long created) {
-        if (send(List.of("DEL", key(id))).get(0).equals(0L)) {
-            return false;
+    void startTimer(String id, SessionTimer timer) {
+        send(expire(id, timer));
+    }
+
+    /** Returns false if a parallel request has ended or renamed the session. */
+    boolean rename(String id, String newId) {
+        // The port finishes earlier commands first, so the new id is known when the old one goes.
+        List<Object> replies = node.sendExpecting("no such key", List.of(
+                List.of("GET", movedKey(id)), noteMove(id, newId),
+                List.of("RENAME", key(id), key(newId)), announce(id)));
+        boolean isRenamed = !(replies.get(2) instanceof NodeConnection.ErrorReply);
+        if (!isRenamed && replies.get(0) != null) {
+            // The copies on other Tomcats must follow the request that has won.
+            send(noteMove(id, text(replies.get(0))));
         }
+        return isRenamed;
+    }
+
+    /** The id that has replaced this one in the last minutes, or null. */
+    String nextId(String id) {
+        Object next = send(List.of("GET", movedKey(id))).get(0);
+        return next == null ? null : text(next);
+    }
+
+    /** Returns false if there was no such key. Two Tomcats may both get true. */
+    boolean delete(String id) {
+        return !send(List.of("DEL", key(id))).get(0).equals(0L);
+    }
+
+    /** Follows a deletion. Of all Tomcats that have deleted the session, one gets true. */
+    boolean claimEnd(String id, long created, End end) {
         try {
-            // Two nodes may both report that they have deleted the key.
-            return claim("tomcat-end:" + application + ":" + id + ":" + created, CLAIM_MS);
+            List<?> claim = claim(endKey(id, created), end.name(), SessionTimer.GRACE_MS);
+            return send(claim, announce(id)).get(0) != null;
         } catch (NodeUnavailableException e) {
             // The session is gone, and a rival is less likely than none.
             return true;
         }
     }
 
+    /** True if a Tomcat has invalidated the session in the last minutes. */
+    boolean hasLoggedOut(String id, long created) {
+        Object end = send(List.of("GET", endKey(id, created))).get(0);
+        return end != null && text(end).equals(End.LOGOUT.name());
+    }
+
     /** Of all Tomcats that ask during this time, one gets true. */
     boolean claimScan(long periodMs) {
-        return claim("tomcat-scan:" + application, periodMs);
+        String key = "tomcat-scan:" + application + (service.hasSiblings() ? ":" + service : "");
+        return send(claim(key, "", periodMs)).get(0) != null;
     }
 
-    Page scan(String cursor) {
+    /** Of all Tomcats that want to give this id their route, one gets true. */
+    boolean claimRoute(String id) {
+        String key = "tomcat-route:" + application + ":" + id;
+        return send(claim(key, "", ROUTE_CLAIM_MS)).get(0) != null;
+    }
+
+    String channel() {
+        return "tomcat-end:" + application;
+    }
+
+    /** Passes the ids of all sessions on, a page at a time. */
+    void scan(Consumer<List<String>> visitor) {
         String prefix = key("");
         String pattern = prefix.replaceAll("[\\\\*?\\[]", "\\\\$0") + "*";
-        List<?> scan = List.of("SCAN", cursor, "MATCH", pattern, "COUNT", BATCH_SIZE);
-        List<?> reply = (List<?>) send(scan).get(0);
-        List<String> ids = new ArrayList<>();
-        for (Object key : (List<?>) reply.get(1)) {
-            ids.add(text(key).substring(prefix.length()));
-        }
-        String next = text(reply.get(0));
-        return new Page(ids, next.equals(FIRST_PAGE) ? null : next);
+        String cursor = FIRST_PAGE;
+        do {
+            List<?> scan = List.of("SCAN", cursor, "MATCH", pattern, "COUNT", BATCH_SIZE);
+            List<?> reply = (List<?>) send(scan).get(0);
+            List<String> ids = new ArrayList<>();
+            for (Object key : (List<?>) reply.get(1)) {
+                ids.add(text(key).substring(prefix.length()));
+            }
+            visitor.accept(ids);
+            cursor = text(reply.get(0));
+        } while (!cursor.equals(FIRST_PAGE));
     }
 
-    /** Selects the ids whose sessions have timed out or are gone. */
-    List<String> selectEnded(List<String> ids) {
+    /** Selects the ids whose sessions are gone, or may have timed out at least so long ago. */
+    List<String> selectEnded(List<String> ids, long agoMs) {
         List<String> ended = new ArrayList<>();
         for (int start = 0; start < ids.size(); start += BATCH_SIZE) {
             List<List<?>> commands = new ArrayList<>();
@@ -164,7 +243,8 @@ final class SessionStore {
             }
             List<Object> replies = node.send(commands);
             for (int i = 0; i < replies.size(); i++) {
-                if (remainingMs(replies.get(i)) <= 0) {
+                long ttlMs = (Long) replies.get(i);
+                if (ttlMs != SessionTimer.NO_EXPIRY && ttlMs <= SessionTimer.GRACE_MS - agoMs) {
                     ended.add(ids.get(start + i));
                 }
             }
@@ -172,21 +252,32 @@ final class SessionStore {
         return ended;
     }
 
-    private boolean claim(String key, long lifeMs) {
-        return send(List.of("SET", key, "", "NX", "PX", lifeMs)).get(0) != null;
+    private static List<?> claim(String key, String value, long lifeMs) {
+        return List.of("SET", key, value, "NX", "PX", lifeMs);
+    }
+
+    private List<?> noteMove(String id, String newId) {
+        return List.of("SET", movedKey(id), newId, "PX", SessionTimer.GRACE_MS);
+    }
+
+    private List<?> announce(String id) {
+        return List.of("PUBLISH", channel(), id);
     }
 
     private List<?> expire(String id, SessionTimer timer) {
-        return List.of("PEXPIRE", key(id), timer.remainingMs() + GRACE_MS);
-    }
-
-    private static long remainingMs(Object ttlReply) {
-        long ttlMs = (Long) ttlReply;
-        return ttlMs == NO_EXPIRY ? GRACE_MS : ttlMs - GRACE_MS;
+        return List.of("PEXPIRE", key(id), timer.ttlMs());
     }
 
     private String key(String id) {
         return "tomcat:" + application + ":" + id;
+    }
+
+    private String endKey(String id, long created) {
+        return "tomcat-end:" + application + ":" + id + ":" + created;
+    }
+
+    private String movedKey(String id) {
+        return "tomcat-moved:" + application + ":" + id;
     }
 
     private List<Object> send(List<?>... commands) {

@@ -1,25 +1,56 @@
 package replica.tomcat;
 
 /**
- * What this Tomcat knows about a session's timer, which runs on the node.
+ * What this Tomcat knows about a session's timer, which is the expiry of the key on the node.
  *
  * <p>A request restarts the timer only after some slack, so most reads write nothing. The timer
  * runs longer by that slack, so no session ends early.
  *
- * @param interval the session's timeout in seconds; it has none unless this is positive
- * @param deadlineMs when the session times out, on this process's monotonic clock
+ * <p>The jar of release 0.3.0 marks none of its writes, so the timer has to reveal that jar. This
+ * release sets an expiry that is a little shorter than 0.3.0 accepts. Each request on 0.3.0
+ * therefore restarts the timer, and the timer then shows a negative idle time.
  */
-record SessionTimer(int interval, long deadlineMs) {
+final class SessionTimer {
+    /** A key outlives its session by about this time, so that a Tomcat can tell the listeners. */
+    static final long GRACE_MS = 600_000;
+
+    /** What PTTL answers for a key without an expiry: the creation is not finished. */
+    static final long NO_EXPIRY = -1;
+
     /** The slack is 30 s for the usual 30 minutes, and less for shorter intervals. */
     private static final int SLACKS_PER_INTERVAL = 60;
     private static final long SLACK_MS_MAX = 30_000;
 
-    static SessionTimer start(int interval) {
-        return resume(interval, lifeMs(interval));
+    /** The session's timeout in seconds. There is no timeout unless the number is positive. */
+    final int interval;
+
+    /** When the session times out, on this process's monotonic clock. */
+    private final long deadlineMs;
+
+    private SessionTimer(int interval, long remainingMs) {
+        this.interval = interval;
+        this.deadlineMs = nowMs() + remainingMs;
     }
 
-    static SessionTimer resume(int interval, long remainingMs) {
-        return new SessionTimer(interval, nowMs() + remainingMs);
+    static SessionTimer start(int interval) {
+        return new SessionTimer(interval, lifeMs(interval));
+    }
+
+    /** Takes the reply of PTTL. */
+    static SessionTimer resume(int interval, long ttlMs) {
+        if (ttlMs == NO_EXPIRY) {
+            return start(interval);
+        }
+        return new SessionTimer(interval, ttlMs - graceMs(interval));
+    }
+
+    static long nowMs() {
+        return System.nanoTime() / 1_000_000;
+    }
+
+    /** The argument for PEXPIRE. */
+    long ttlMs() {
+        return remainingMs() + graceMs(interval);
     }
 
     long remainingMs() {
@@ -35,9 +66,29 @@ record SessionTimer(int interval, long deadlineMs) {
         return remainingMs() <= 0;
     }
 
-    /** The idle time is negative if the timer was started for a longer interval. */
+    /** The idle time is far below zero if the timer was started for a longer interval. */
     boolean needsRestart() {
-        return Math.abs(idleMs()) > slackMs(interval);
+        long idleMs = idleMs();
+        return idleMs > slackMs(interval) || idleMs < -3 * slackMs(interval);
+    }
+
+    /** True while a request on 0.3.0 could write without restarting the timer. */
+    boolean hidesUnmarkedWrites() {
+        return idleMs() < -toleranceMs();
+    }
+
+    boolean hasRestartedSince(SessionTimer earlier) {
+        return Math.abs(deadlineMs - earlier.deadlineMs) > toleranceMs();
+    }
+
+    /** Covers the time of a round trip, and differences between the clocks of the nodes. */
+    private long toleranceMs() {
+        return slackMs(interval) / 4;
+    }
+
+    /** 0.3.0 adds the whole grace, and leaves an expiry alone that is shorter by one slack. */
+    private static long graceMs(int interval) {
+        return GRACE_MS - slackMs(interval) * 3 / 2;
     }
 
     /** A session without a timeout gets the longest interval, 68 years. */
@@ -50,9 +101,5 @@ record SessionTimer(int interval, long deadlineMs) {
             return SLACK_MS_MAX;
         }
         return Math.min(1_000L * interval / SLACKS_PER_INTERVAL, SLACK_MS_MAX);
-    }
-
-    private static long nowMs() {
-        return System.nanoTime() / 1_000_000;
     }
 }

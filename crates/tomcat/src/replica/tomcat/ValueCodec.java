@@ -1,5 +1,6 @@
 package replica.tomcat;
 
+import jakarta.servlet.http.Cookie;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
@@ -16,7 +17,7 @@ final class ValueCodec {
             "java\\.lang\\.(Integer|Number|String\\$CaseInsensitiveComparator)",
             "java\\.util\\.(ArrayList|HashMap|Locale|TreeMap)",
             "\\[B|\\[Ljava\\.lang\\.String;",
-            "jakarta\\.servlet\\.http\\.Cookie",
+            Pattern.quote(Cookie.class.getName()),
             "org\\.apache\\.catalina\\.authenticator\\.SavedRequest",
             "org\\.apache\\.catalina\\.realm\\.GenericPrincipal\\$SerializablePrincipal",
             "org\\.apache\\.tomcat\\.util\\.buf\\.(AbstractChunk|ByteChunk)");
@@ -34,8 +35,11 @@ final class ValueCodec {
 
     byte[] encode(Object value) throws IOException {
         ByteArrayOutputStream bytes = new ByteArrayOutputStream();
+        ApplicationLoader loader = ApplicationLoader.bind(context);
         try (ObjectOutputStream output = new ObjectOutputStream(bytes)) {
             output.writeObject(value);
+        } finally {
+            loader.unbind();
         }
         return bytes.toByteArray();
     }
@@ -50,12 +54,12 @@ final class ValueCodec {
 
     private Object decode(byte[] bytes, Pattern allowed)
             throws IOException, ClassNotFoundException {
-        ClassLoader previous = context.bind(false, null);
+        ApplicationLoader loader = ApplicationLoader.bind(context);
         try (ObjectInputStream input = new CustomObjectInputStream(new ByteArrayInputStream(bytes),
                 context.getLoader().getClassLoader(), context.getLogger(), allowed, false)) {
             return input.readObject();
         } finally {
-            context.unbind(false, previous);
+            loader.unbind();
         }
     }
 }

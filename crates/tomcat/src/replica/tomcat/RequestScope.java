@@ -1,0 +1,161 @@
+package replica.tomcat;
+
+import java.io.IOException;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.catalina.Globals;
+import org.apache.catalina.connector.Request;
+import org.apache.tomcat.util.http.MimeHeaders;
+
+/**
+ * The sessions that one request uses, and whether the node has failed that request. While a thread
+ * is in the scope, the changes of those sessions wait until the response is about to leave.
+ */
+final class RequestScope {
+    private static final ThreadLocal<RequestScope> CURRENT = new ThreadLocal<>();
+    private static final String NOTE = RequestScope.class.getName();
+
+    /** These describe the page of the application, which a 503 replaces. */
+    private static final List<String> PAGE_HEADERS = List.of("Content-Disposition",
+            "Content-Encoding", "Content-Range", "ETag", "Expires", "Last-Modified", "Location");
+
+    /** Whether {@link ResponseHook} has replaced the response by an empty 503. */
+    volatile boolean isRefused;
+
+    /** Whether all changes are stored, and the application has no more work. */
+    volatile boolean isFinished;
+
+    private final Request request;
+    private final boolean hasHook;
+
+    /** Each session, with the number of reverts before this request. */
+    private final Map<SessionSync, Integer> sessions = new ConcurrentHashMap<>(2);
+
+    private volatile NodeUnavailableException failure;
+
+    private RequestScope(Request request) {
+        this.request = request;
+        this.hasHook = ResponseHook.install(request);
+    }
+
+    /** Puts this thread into the scope of a request. An asynchronous request enters repeatedly. */
+    static RequestScope enter(Request request) {
+        RequestScope scope = of(request);
+        if (scope == null) {
+            scope = new RequestScope(request);
+            request.setNote(NOTE, scope);
+        }
+        CURRENT.set(scope);
+        return scope;
+    }
+
+    static void leave() {
+        CURRENT.set(null);
+    }
+
+    /** Returns null for a request to an application with another manager. */
+    static RequestScope of(Request request) {
+        return (RequestScope) request.getNote(NOTE);
+    }
+
+    static void join(SessionSync session) {
+        RequestScope scope = CURRENT.get();
+        if (scope != null) {
+            scope.sessions.putIfAbsent(session, session.reverts());
+        }
+    }
+
+    static boolean defersWritesOf(SessionSync session) {
+        RequestScope scope = CURRENT.get();
+        return scope != null && scope.hasHook && scope.sessions.containsKey(session)
+                && !scope.request.getResponse().isCommitted();
+    }
+
+    /** Gives the request of this thread a 503, even if the application catches the exception. */
+    static NodeUnavailableException fail(NodeUnavailableException failure) {
+        RequestScope scope = CURRENT.get();
+        if (scope != null) {
+            scope.noteFailure(failure);
+        }
+        return failure;
+    }
+
+    /** An error page must not wait for a hanging node once more. */
+    static void requireNoFailure() {
+        RequestScope scope = CURRENT.get();
+        if (scope != null && scope.failure != null) {
+            throw scope.failure;
+        }
+    }
+
+    /** Returns null if the node has not failed this request. */
+    NodeUnavailableException failure() {
+        return failure;
+    }
+
+    void noteFailure(NodeUnavailableException cause) {
+        if (failure == null) {
+            failure = cause;
+            request.getContext().getLogger().warn(cause.getMessage());
+        }
+    }
+
+    /** Stores all changes, also those in place. Like the next method, this only notes a failure. */
+    void saveAll(boolean isEndOfRequest) {
+        for (Map.Entry<SessionSync, Integer> session : sessions.entrySet()) {
+            try {
+                session.getKey().saveAll(isEndOfRequest);
+                session.getKey().requireNoRevertSince(session.getValue());
+            } catch (NodeUnavailableException e) {
+                noteFailure(e);
+            }
+        }
+    }
+
+    void savePending() {
+        for (Map.Entry<SessionSync, Integer> session : sessions.entrySet()) {
+            try {
+                session.getKey().savePending();
+                session.getKey().requireNoRevertSince(session.getValue());
+            } catch (NodeUnavailableException e) {
+                noteFailure(e);
+            }
+        }
+    }
+
+    /** Replaces a response that has not left by the error page for 503. */
+    void sendUnavailable() throws IOException {
+        request.getResponse().resetBuffer(true);
+        prepareUnavailable();
+        request.getResponse().sendError(ResponseHook.UNAVAILABLE);
+    }
+
+    /** Keeps other headers, because one may have the new id of a session that the node has. */
+    void prepareUnavailable() {
+        org.apache.coyote.Response response = request.getResponse().getCoyoteResponse();
+        response.setContentLength(-1);
+        request.removeAttribute(Globals.SENDFILE_FILENAME_ATTR);
+        MimeHeaders headers = response.getMimeHeaders();
+        for (String name : PAGE_HEADERS) {
+            headers.removeHeader(name);
+        }
+        response.setHeader("Cache-Control", "no-store");
+        response.setHeader("Retry-After", "1");
+        for (int i = headers.size() - 1; i >= 0; i--) {
+            if (headers.getName(i).equalsIgnoreCase("Set-Cookie")
+                    && namesUnstoredSession(headers.getValue(i).toString())) {
+                headers.removeHeader(i);
+            }
+        }
+    }
+
+    private boolean namesUnstoredSession(String cookie) {
+        for (SessionSync session : sessions.keySet()) {
+            if (!session.isStored() && cookie.contains(session.id())) {
+                return true;
+            }
+        }
+        return false;
+    }
+}

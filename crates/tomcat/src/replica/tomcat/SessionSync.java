@@ -1,0 +1,484 @@
+package replica.tomcat;
+
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
+import replica.tomcat.SessionContent.Arrival;
+import replica.tomcat.SessionContent.Change;
+import replica.tomcat.SessionStore.End;
+import replica.tomcat.SessionStore.Snapshot;
+
+/** Decides when the copy of a session is read from the node, and when changes are written there. */
+final class SessionSync {
+    /** What a thread has learned under the lock, and tells the listeners afterwards. */
+    private static final class News {
+        final List<Arrival> arrivals = new ArrayList<>();
+        final List<Arrival> reverted = new ArrayList<>();
+        String oldId;
+    }
+
+    /** A request may finish undisturbed for this long, although the session has ended elsewhere. */
+    private static final long REQUEST_MS_MAX = 60_000;
+
+    /** A running request sees the changes of other Tomcats at most this late. */
+    private static final long COPY_AGE_MS_MAX = 200;
+
+    private final ReplicaSession session;
+    private final ReplicaManager manager;
+    private final SessionContent content;
+
+    /**
+     * Orders the reads and writes on the node, and guards changes of the record, the content and
+     * the next six fields. The holder calls no listener and serialises no object in use, because
+     * both may wait for other locks.
+     */
+    private final Object lock = new Object();
+    private volatile SessionRecord record;
+    private volatile long checkedMs;
+    private volatile boolean hasEnded;
+    private volatile boolean tellsEnd;
+    private volatile NodeUnavailableException lastFailure;
+
+    /** How often a failure has undone changes, which may be those of a parallel request. */
+    private volatile int reverts;
+
+    /** The id has become invalid during a request, so the end of that request checks again. */
+    private volatile boolean isStale;
+
+    /** The attributes that running requests have got or set, and so may change in place. */
+    private final Set<String> exposed = ConcurrentHashMap.newKeySet();
+
+    /** The requests that use this copy now. A change needs the monitor of {@link #exposed}. */
+    private volatile int requests;
+
+    SessionSync(ReplicaSession session, ReplicaManager manager) {
+        this.session = session;
+        this.manager = manager;
+        this.content = new SessionContent(session, manager);
+    }
+
+    /** A request stores a new session together with the first attributes. */
+    void create(String id) {
+        record = new SessionRecord(manager.store(), id, session.getCreationTimeInternal());
+        checkedMs = SessionTimer.nowMs();
+        session.assignId(id);
+        RequestScope.join(this);
+        if (!RequestScope.defersWritesOf(this)) {
+            savePending();
+        }
+        manager.add(session);
+    }
+
+    /** Makes a new object the copy of an existing session, and returns the attributes. */
+    List<Arrival> restore(Snapshot snapshot) {
+        synchronized (lock) {
+            record = new SessionRecord(manager.store(), snapshot);
+            session.assignId(snapshot.id);
+            session.setCreationTime(snapshot.created);
+            session.setValid(true);
+            noteCheck();
+            return content.apply(snapshot.fields);
+        }
+    }
+
+    /** Keeps a session of release 0.3.0 from the other Services of this Tomcat. */
+    void claimForService() {
+        Map<String, byte[]> owner = Map.of(Fields.SERVICE, manager.store().service.bytes());
+        exchange(() -> record.write(owner, List.of(), false));
+    }
+
+    String id() {
+        return session.getIdInternal();
+    }
+
+    boolean isStored() {
+        return record.isStored();
+    }
+
+    boolean isOnNode(String field) {
+        return content.isOnNode(field);
+    }
+
+    int reverts() {
+        return reverts;
+    }
+
+    /** Reads what other Tomcats have changed, also the id. Returns false after the session's end. */
+    boolean refresh() {
+        if (!hasEnded && record.isStored()) {
+            read(true);
+        }
+        return !hasEnded;
+    }
+
+    /** A WebSocket or a list of signed-in users keeps a session, and never looks it up again. */
+    void refreshOutsideOfRequests() {
+        if (requests == 0 && record != null && !Thread.holdsLock(lock)) {
+            refresh();
+        }
+    }
+
+    /** Also serves a request that waits for an attribute from another Tomcat. */
+    void refreshIfOld() {
+        if (requests == 0) {
+            refreshOutsideOfRequests();
+        } else if (SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX && !hasEnded
+                && record.isStored() && !Thread.holdsLock(lock)) {
+            read(!isBusy());
+        }
+    }
+
+    /** Handles a hint that the session has timed out, ended or got another id. */
+    void check() {
+        isStale = true;
+        if (!isBusy() && refresh()) {
+            session.isValid();
+        }
+    }
+
+    /** Another Tomcat may have restarted the timer, so this asks the node before it says yes. */
+    boolean hasTimedOut() {
+        return record != null && record.isStored() && record.timer().hasRunOut()
+                && !Thread.holdsLock(lock) && refresh() && record.timer().hasRunOut();
+    }
+
+    void beginRequest() {
+        synchronized (exposed) {
+            requests++;
+        }
+        RequestScope.join(this);
+        touch();
+    }
+
+    void endRequest() {
+        try {
+            saveAll(true);
+            // During a long request, another Tomcat may have changed the interval.
+            if (!hasEnded && record.isStored() && record.timer().needsRestart()) {
+                read(false);
+                touch();
+            }
+        } finally {
+            synchronized (exposed) {
+                requests = Math.max(0, requests - 1);
+            }
+        }
+        if (isStale) {
+            check();
+        }
+    }
+
+    void touch() {
+        if (hasEnded || !record.isStored() || !record.timer().needsRestart()) {
+            return;
+        }
+        NodeUnavailableException known = lastFailure;
+        synchronized (lock) {
+            try {
+                if (lastFailure == known && !hasEnded && record.timer().needsRestart()) {
+                    record.restartTimer();
+                }
+            } catch (NodeUnavailableException e) {
+                // A request that only reads goes on, and the next one tries again.
+                lastFailure = e;
+                manager.log().warn(e.getMessage());
+            }
+        }
+    }
+
+    void expose(String name, Object value) {
+        if (SessionContent.isMutable(value)) {
+            exposed.add(Fields.ATTRIBUTE + name);
+        }
+    }
+
+    /** Stores a field now, unless the running request does that before its response leaves. */
+    void changed(String field) {
+        int revertsBefore = reverts;
+        content.markPending(field);
+        if (record != null && !RequestScope.defersWritesOf(this)) {
+            savePending();
+            requireNoRevertSince(revertsBefore);
+        }
+    }
+
+    /** This never waits for the response: a long request may need the longer timeout itself. */
+    void setInterval(int interval) {
+        if (interval == session.getMaxInactiveInterval()) {
+            return;
+        }
+        News news = new News();
+        exchange(() -> {
+            if (!hasEnded && record.isStored()) {
+                write(Map.of(Fields.INTERVAL, SessionRecord.encodeInterval(interval)), List.of(), news);
+            }
+            session.assignInterval(interval);
+            return null;
+        });
+        tell(news);
+    }
+
+    void savePending() {
+        save(content.pending());
+    }
+
+    /** Also stores the objects that have changed without a call of setAttribute. */
+    void saveAll(boolean isEndOfRequest) {
+        if (exposed.isEmpty()) {
+            savePending();
+            return;
+        }
+        Set<String> fields = new HashSet<>(content.pending());
+        synchronized (exposed) {
+            fields.addAll(exposed);
+            if (isEndOfRequest && requests <= 1) {
+                exposed.clear();
+            }
+        }
+        save(fields);
+    }
+
+    /** Stores an object that another thread kept changing during the last request. */
+    void saveLeftovers() {
+        if (requests == 0 && record.isStored()) {
+            savePending();
+        }
+    }
+
+    void requireNoRevertSince(int revertsBefore) {
+        if (reverts != revertsBefore) {
+            throw RequestScope.fail(lastFailure);
+        }
+    }
+
+    void rename(String newId) {
+        News news = new News();
+        boolean isRenamed = exchange(() -> {
+            if (hasEnded) {
+                return false;
+            }
+            while (!record.rename(newId)) {
+                if (!followRoute(Set.of(), news)) {
+                    return false;
+                }
+            }
+            manager.move(session, newId);
+            return true;
+        });
+        tell(news);
+        if (!isRenamed) {
+            isStale = true;
+            throw RequestScope.fail(new NodeUnavailableException("Cannot change the id of a session, "
+                    + "because a parallel request has changed it or ended the session.", null));
+        }
+    }
+
+    /** Ends the session on all Tomcats. */
+    void end(End end, boolean notify) {
+        if (!hasEnded) {
+            exchange(() -> {
+                if (!hasEnded) {
+                    boolean isFirst = record.delete(end);
+                    noteEnd(notify && (isFirst || manager.isNotifySessionListenersOnReplication()));
+                }
+                return null;
+            });
+        }
+        session.endCopy(tellsEnd);
+    }
+
+    /** True while a request uses this copy, unless the request lasts like a stream of events. */
+    private boolean isBusy() {
+        long sinceMs = System.currentTimeMillis() - session.getThisAccessedTimeInternal();
+        return requests > 0 && sinceMs < REQUEST_MS_MAX;
+    }
+
+    /**
+     * Runs work on the node under the lock. A thread that has waited for the lock shares the
+     * failure of the holder, so parallel requests do not wait for a hanging node one after another.
+     */
+    private <T> T exchange(Supplier<T> work) {
+        RequestScope.requireNoFailure();
+        NodeUnavailableException known = lastFailure;
+        synchronized (lock) {
+            if (lastFailure != known) {
+                throw RequestScope.fail(lastFailure);
+            }
+            try {
+                return work.get();
+            } catch (NodeUnavailableException e) {
+                lastFailure = e;
+                throw RequestScope.fail(e);
+            }
+        }
+    }
+
+    /** Unless the copy may be disturbed, an end or a new secret id waits for the request's end. */
+    private void read(boolean mayDisturb) {
+        News news = new News();
+        exchange(() -> {
+            if (!hasEnded) {
+                readLocked(mayDisturb, news);
+            }
+            return null;
+        });
+        tell(news);
+    }
+
+    private void readLocked(boolean mayDisturb, News news) {
+        if (record.isCurrent()) {
+            isStale = false;
+            noteCheck();
+            return;
+        }
+        Snapshot snapshot = record.read();
+        if (snapshot == null) {
+            snapshot = record.follow(mayDisturb ? (from, to) -> true : Routes::differOnlyInRoute);
+        }
+        if (snapshot != null) {
+            apply(snapshot, news);
+        } else if (mayDisturb) {
+            if (manager.store().hasLoggedOut(id(), session.getCreationTimeInternal())) {
+                session.assignAccessTime(System.currentTimeMillis());
+            }
+            noteEnd(manager.isNotifySessionListenersOnReplication());
+        } else {
+            isStale = true;
+            checkedMs = SessionTimer.nowMs();
+        }
+    }
+
+    /** A failover changes the id, but must not drop what a running request writes. */
+    private boolean followRoute(Set<String> unwritten, News news) {
+        Snapshot snapshot = record.follow(Routes::differOnlyInRoute);
+        if (snapshot == null) {
+            return false;
+        }
+        for (String field : unwritten) {
+            if (Fields.isContent(field)) {
+                content.markPending(field);
+            }
+        }
+        apply(snapshot, news);
+        return true;
+    }
+
+    private void apply(Snapshot snapshot, News news) {
+        if (!snapshot.id.equals(id())) {
+            news.oldId = id();
+            manager.move(session, snapshot.id);
+        }
+        isStale = false;
+        noteCheck();
+        news.arrivals.addAll(content.apply(snapshot.fields));
+    }
+
+    private void noteCheck() {
+        SessionTimer timer = record.timer();
+        checkedMs = SessionTimer.nowMs();
+        session.assignInterval(timer.interval);
+        session.assignAccessTime(System.currentTimeMillis() - Math.max(0, timer.idleMs()));
+    }
+
+    private void noteEnd(boolean tellsApplication) {
+        tellsEnd = tellsApplication;
+        hasEnded = true;
+        manager.remove(session);
+    }
+
+    private void tell(News news) {
+        if (news.oldId != null || !news.arrivals.isEmpty() || !news.reverted.isEmpty()) {
+            Replay replay = new Replay(session, manager);
+            replay.activate(news.reverted);
+            replay.activate(news.arrivals);
+            if (news.oldId != null) {
+                replay.tellNewId(news.oldId);
+            }
+            replay.tellAttributes(news.arrivals);
+        }
+        if (hasEnded) {
+            session.endCopy(tellsEnd);
+        }
+    }
+
+    /** After a failure, the fields have their old values again. */
+    private void save(Collection<String> fields) {
+        boolean isSaved = fields.isEmpty() && record.isStored();
+        while (!isSaved && !hasEnded) {
+            List<Change> changes = content.encode(new ArrayList<>(fields));
+            News news = new News();
+            try {
+                isSaved = trySave(changes, news);
+            } catch (NodeUnavailableException e) {
+                synchronized (lock) {
+                    lastFailure = e;
+                    reverts++;
+                    news.reverted.addAll(content.revert(changes));
+                    if (!record.isStored() && !hasEnded) {
+                        // Listeners have heard only of a session that the manager has.
+                        noteEnd(manager.copyOf(id()) == session);
+                    }
+                }
+                throw e;
+            } finally {
+                tell(news);
+            }
+        }
+    }
+
+    /** Returns false if a parallel request has made the bytes out of date. */
+    private boolean trySave(List<Change> changes, News news) {
+        Map<String, byte[]> values = new HashMap<>();
+        List<String> removals = new ArrayList<>();
+        for (Change change : changes) {
+            if (change.needsWrite && change.bytes == null) {
+                removals.add(change.field);
+            } else if (change.needsWrite) {
+                values.put(change.field, change.bytes);
+            }
+        }
+        Supplier<Boolean> work = () -> {
+            if (hasEnded || !content.areCurrent(changes)) {
+                return false;
+            }
+            if (!record.isStored()) {
+                int interval = session.getMaxInactiveInterval();
+                values.put(Fields.INTERVAL, SessionRecord.encodeInterval(interval));
+            }
+            Set<String> refused = write(values, removals, news);
+            if (refused == null) {
+                news.reverted.addAll(content.revert(changes));
+            } else {
+                content.accept(changes, refused);
+            }
+            return true;
+        };
+        if (values.isEmpty() && removals.isEmpty() && record.isStored()) {
+            synchronized (lock) {
+                return work.get();
+            }
+        }
+        return exchange(work);
+    }
+
+    /** Returns the fields that were too large, or null if the write was dropped. */
+    private Set<String> write(Map<String, byte[]> values, List<String> removals, News news) {
+        if (values.isEmpty() && removals.isEmpty()) {
+            return Set.of();
+        }
+        Set<String> refused = record.write(values, removals, session.isInFirstRequest());
+        while (refused == null && followRoute(values.keySet(), news)) {
+            refused = record.write(values, removals, false);
+        }
+        if (refused == null) {
+            isStale = true;
+        }
+        return refused;
+    }
+}

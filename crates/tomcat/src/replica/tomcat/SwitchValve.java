@@ -1,0 +1,237 @@
+package replica.tomcat;
+
+import jakarta.servlet.AsyncEvent;
+import jakarta.servlet.AsyncListener;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.http.HttpSessionEvent;
+import jakarta.servlet.http.HttpSessionIdListener;
+import jakarta.servlet.http.HttpSessionListener;
+import java.io.IOException;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.catalina.LifecycleException;
+import org.apache.catalina.Manager;
+import org.apache.catalina.Session;
+import org.apache.catalina.connector.Request;
+import org.apache.catalina.connector.Response;
+import org.apache.catalina.core.StandardContext;
+import org.apache.catalina.valves.ValveBase;
+
+/**
+ * Keeps the sessions of another manager, such as DeltaManager, copied to the node, so that
+ * {@link ReplicaManager} can take over. docs/use/tomcat.md has the steps.
+ *
+ * <p>No request fails because of this valve. What the node has missed is repeated in the background.
+ */
+public final class SwitchValve extends ValveBase {
+    /** The Tomcats of a cluster see the timeout of a session at slightly different idle times. */
+    private static final long IDLE_TOLERANCE_MS = 500;
+
+    /** The ids whose state on the node is out of date. An id without a session is deleted there. */
+    private final Set<String> backlog = ConcurrentHashMap.newKeySet();
+
+    private String node = NodeClient.DEFAULT_NODE;
+    private String passwordFile;
+
+    private StandardContext context;
+    private NodeClient client;
+    private SessionExport export;
+    private boolean hasCopiedAll;
+
+    /** True after a failure, until the background has emptied the backlog. Requests do not wait. */
+    private volatile boolean isBehind;
+
+    public SwitchValve() {
+        super(true);
+    }
+
+    /** See {@link ReplicaManager#setNode}. */
+    public void setNode(String node) {
+        this.node = node;
+    }
+
+    /** See {@link ReplicaManager#setPasswordFile}. */
+    public void setPasswordFile(String passwordFile) {
+        this.passwordFile = passwordFile;
+    }
+
+    @Override
+    public void invoke(Request request, Response response) throws IOException, ServletException {
+        if (!isActive()) {
+            getNext().invoke(request, response);
+            return;
+        }
+        endIfLoggedOut(request.getSessionInternal(false));
+        try {
+            getNext().invoke(request, response);
+        } finally {
+            copy(request.getSessionInternal(false));
+        }
+        if (request.isAsync()) {
+            request.getAsyncContext().addListener(new Completion(request));
+        }
+    }
+
+    /** The first call comes when the manager has received the sessions of the other Tomcats. */
+    @Override
+    public void backgroundProcess() {
+        if (!isActive() || (hasCopiedAll && !isBehind && backlog.isEmpty())) {
+            return;
+        }
+        try {
+            client.send(List.of(List.of("PING")));
+            if (!hasCopiedAll) {
+                for (Session session : context.getManager().findSessions()) {
+                    export.copy(session);
+                }
+                hasCopiedAll = true;
+            }
+            isBehind = false;
+            for (String id : backlog) {
+                backlog.remove(id);
+                if (!update(id)) {
+                    return;
+                }
+            }
+            containerLog.info("The node has all sessions of [" + context.getName() + "]");
+        } catch (NodeUnavailableException e) {
+            fallBehind(e);
+        }
+    }
+
+    @Override
+    protected synchronized void startInternal() throws LifecycleException {
+        if (!(getContainer() instanceof StandardContext)) {
+            throw new LifecycleException("SwitchValve belongs into <Context>, as in context.xml.");
+        }
+        context = (StandardContext) getContainer();
+        client = new NodeClient(context, node, passwordFile, NodeClient.DEFAULT_TIMEOUT_MS);
+        export = new SessionExport(context, new SessionStore(client, context));
+        hasCopiedAll = false;
+        Ends ends = new Ends();
+        context.addApplicationLifecycleListener(ends);
+        context.addApplicationEventListener(ends);
+        super.startInternal();
+    }
+
+    @Override
+    protected synchronized void stopInternal() throws LifecycleException {
+        super.stopInternal();
+        if (client != null) {
+            client.closeIdleConnections();
+        }
+    }
+
+    private boolean isActive() {
+        Manager manager = context.getManager();
+        return context.getState().isAvailable() && manager != null
+                && !(manager instanceof ReplicaManager);
+    }
+
+    /** The user may have signed out on a Tomcat that has switched already. */
+    private void endIfLoggedOut(Session session) {
+        try {
+            if (session != null && !isBehind && export.hasEndedOnNode(session)) {
+                session.expire();
+            }
+        } catch (NodeUnavailableException e) {
+            fallBehind(e);
+        }
+    }
+
+    private void copy(Session session) {
+        if (session != null) {
+            update(session.getIdInternal());
+        }
+    }
+
+    /** Returns false if the id has gone to the backlog. */
+    private boolean update(String id) {
+        try {
+            if (!isBehind) {
+                Session session = context.getManager().findSession(id);
+                if (session == null) {
+                    export.delete(id);
+                } else {
+                    export.copy(session);
+                }
+                return true;
+            }
+        } catch (IOException | NodeUnavailableException e) {
+            fallBehind(e);
+        }
+        backlog.add(id);
+        return false;
+    }
+
+    private void delete(String id) {
+        try {
+            if (!isBehind) {
+                export.delete(id);
+                return;
+            }
+        } catch (NodeUnavailableException e) {
+            fallBehind(e);
+        }
+        backlog.add(id);
+    }
+
+    private void fallBehind(Exception cause) {
+        isBehind = true;
+        containerLog.warn("The node lacks changes of [" + context.getName() + "], so do not switch "
+                + "yet. " + cause.getMessage());
+    }
+
+    /** Also hears of logouts on other Tomcats, and of those that no request of the user causes. */
+    private final class Ends implements HttpSessionListener, HttpSessionIdListener {
+        /** Timeouts and shutdowns stay here, because the user may be on a switched Tomcat. */
+        @Override
+        public void sessionDestroyed(HttpSessionEvent event) {
+            if (!isActive()) {
+                return;
+            }
+            String id = event.getSession().getId();
+            long intervalMs = 1_000L * event.getSession().getMaxInactiveInterval();
+            try {
+                Session session = context.getManager().findSession(id);
+                if (session == null || intervalMs <= 0
+                        || session.getIdleTimeInternal() < intervalMs - IDLE_TOLERANCE_MS) {
+                    delete(id);
+                }
+            } catch (IOException e) {
+                delete(id);
+            }
+        }
+
+        @Override
+        public void sessionIdChanged(HttpSessionEvent event, String oldId) {
+            if (isActive()) {
+                delete(oldId);
+            }
+        }
+    }
+
+    /** No valve sees the end of an asynchronous request. */
+    private final class Completion implements AsyncListener {
+        private final Request request;
+
+        Completion(Request request) {
+            this.request = request;
+        }
+
+        @Override
+        public void onComplete(AsyncEvent event) {
+            copy(request.getSessionInternal(false));
+        }
+
+        @Override
+        public void onTimeout(AsyncEvent event) {}
+
+        @Override
+        public void onError(AsyncEvent event) {}
+
+        @Override
+        public void onStartAsync(AsyncEvent event) {}
+    }
+}
