@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly RECIPES=(prometheus dashboard systemd nginx haproxy docker sidecar install kubernetes helm)
+readonly RECIPES=(prometheus dashboard systemd nginx haproxy docker sidecar install kubernetes helm tomcat)
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 export PATH="$PATH:/usr/sbin"
 
@@ -38,6 +38,7 @@ check_systemd() {
     local unit=$TOOLS/my-service.service warnings
     debian systemd-analyze systemd || return
     sed 's|/usr/local/bin/my-service|/bin/true|' configs/systemd/my-service.service >"$unit"
+    mkdir -p "$unit.d" && cp configs/systemd/tomcat-node.conf "$unit.d"
     warnings=$(systemd-analyze verify "$unit" 2>&1) && ! grep my-service <<<"$warnings" && return
     echo "$warnings"
     return 1
@@ -82,11 +83,38 @@ import_old_debian() {
         "${as_root[@]}" rm -rf --one-file-system "$root"
 }
 
+install_tomcats() {
+    debian javac default-jdk-headless &&
+        debian /usr/share/tomcat10/bin/catalina.sh tomcat10-common &&
+        { [[ -e /usr/share/java/tomcat9-catalina.jar ]] || debian tomcat9 libtomcat9-java; }
+}
+
+# Debian 12 lacks Tomcat 11, so this unpacks the jars of Debian 13, from this machine's mirror.
+unpack_tomcat_11() {
+    local folder=$TOOLS/tomcat11 mirror
+    [[ -e $folder/usr/share/java/tomcat11-catalina.jar ]] && return
+    # shellcheck disable=SC2016 # apt-get fills the field in.
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    local apt=(apt-get -q -o "Dir::Etc::SourceList=$folder/sources.list" -o Dir::Etc::SourceParts=-
+        -o "Dir::State::Lists=$folder/lists" -o "Dir::Cache=$folder" -o Acquire::Languages=none)
+    mkdir -p "$folder/lists/partial" &&
+        echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" \
+            >"$folder/sources.list" &&
+        (cd "$folder" && "${apt[@]}" update && "${apt[@]}" download libtomcat11-java) &&
+        dpkg --extract "$folder"/libtomcat11-java_*.deb "$folder"
+}
+
+check_tomcat() {
+    local probe=(cargo x cluster --scenario tomcat-probe --mode all-to-all)
+    install_tomcats && unpack_tomcat_11 && conda java-11 --no-deps openjdk=11 &&
+        "${probe[@]}" &&
+        TOMCAT_JARS=/usr/share/java/tomcat9 JAVA=$TOOLS/java-11/bin/java "${probe[@]}" &&
+        TOMCAT_JARS=$TOOLS/tomcat11/usr/share/java/tomcat11 "${probe[@]}"
+}
+
 check_install() {
     debian docker docker.io && debian debootstrap debootstrap && debian musl-ldd musl &&
-        debian javac default-jdk-headless &&
-        debian /usr/share/tomcat10/bin/catalina.sh tomcat10-common &&
-        import_old_debian &&
+        install_tomcats && import_old_debian &&
         tar -chC / "lib/ld-musl-$(uname -m).so.1" | docker import - replica-only-musl &&
         CI=true cargo x compose test --scenario install \
             --system replica-old-debian --system replica-only-musl

@@ -76,7 +76,7 @@ const TABLE: [Passthrough; 17] = [
     (
         "recipes",
         "Runs the files of configs/: [nginx] [haproxy] [docker] [sidecar] [install] [kubernetes] \
-         [helm] [systemd] [prometheus] [dashboard]",
+         [helm] [systemd] [prometheus] [dashboard] [tomcat]",
         Program::Script("scripts/recipes.sh"),
     ),
     (

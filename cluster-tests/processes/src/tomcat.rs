@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::process::{self, Process};
 use crate::wait::wait_for_within;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 /// Where Debian installs Tomcat and its examples.
 const HOME: &str = "/usr/share/tomcat10";
@@ -28,7 +28,7 @@ pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// These save most of the processor time of a process that lives only for a minute.
-const JAVA_OPTIONS: &str = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m";
+pub(crate) const JAVA_OPTIONS: &str = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xmx256m";
 
 const USERS: &str =
     r#"<tomcat-users><user username="ada" password="secret" roles="tomcat"/></tomcat-users>"#;
@@ -135,6 +135,6 @@ impl Tomcat {
     }
 }
 
-fn source(name: &str) -> String {
+pub(crate) fn source(name: &str) -> String {
     format!("{ROOT}/cluster-tests/applications/tomcat/{name}")
 }

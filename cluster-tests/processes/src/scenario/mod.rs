@@ -111,6 +111,9 @@ pub enum Scenario {
     /// Three Tomcats share sessions through our manager: Tomcat's examples, logins, races, a crash
     /// and a rolling restart. Needs Debian's tomcat10, tomcat10-examples and default-jdk-headless
     Tomcat,
+    /// The same requests go to Tomcat's own cluster and to our manager; also outages, costs, the switch and
+    /// the jar of 0.3.0. `cargo x recipes tomcat` runs it on Tomcat 9, 10.1 and 11
+    TomcatProbe,
 }
 
 impl Scenario {
@@ -129,6 +132,7 @@ impl Scenario {
             Self::LeaveRedis,
             Self::MoveKeys,
             Self::Tomcat,
+            Self::TomcatProbe,
         ];
         let all = Self::value_variants().iter().copied();
         all.filter(|scenario| !by_name.contains(scenario)).collect()
@@ -195,6 +199,7 @@ impl Scenario {
             Self::LeaveRedis => leave_redis::leave_redis(run),
             Self::MoveKeys => leave_redis::move_keys(run),
             Self::Tomcat => tomcat::tomcat(run),
+            Self::TomcatProbe => tomcat::probe(run),
         }
     }
 }

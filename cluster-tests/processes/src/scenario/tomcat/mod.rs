@@ -3,6 +3,7 @@
 
 mod faults;
 mod logins;
+mod probe;
 mod races;
 mod sessions;
 mod site;
@@ -10,6 +11,7 @@ mod site;
 use anyhow::{Context as _, Result};
 
 use super::{ScenarioReport, ScenarioRun};
+pub(super) use probe::probe;
 use site::{NODES, Site};
 
 /// The function that is named after a promise, and that name.

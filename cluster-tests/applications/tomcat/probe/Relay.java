@@ -1,0 +1,66 @@
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.charset.StandardCharsets;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
+
+/** Stands between a manager and its node, counts, and fails on request. */
+final class Relay {
+    enum Mode { PASS, HANG, CLOSE, CLOSE_AT_WRITES }
+
+    final AtomicLong roundTrips = new AtomicLong();
+    final AtomicLong bytesFromNode = new AtomicLong();
+    volatile Mode mode = Mode.PASS;
+
+    private final ServerSocket server;
+
+    Relay(String node) throws IOException {
+        String[] address = node.split(":");
+        server = new ServerSocket(0, 0, InetAddress.getByName(Pair.LOOPBACK));
+        new Thread(() -> accept(address[0], Integer.parseInt(address[1]))).start();
+    }
+
+    String address() {
+        return Pair.LOOPBACK + ":" + server.getLocalPort();
+    }
+
+    private void accept(String host, int port) {
+        try {
+            while (true) {
+                Socket manager = server.accept();
+                Socket node = new Socket(host, port);
+                AtomicBoolean isAnswered = new AtomicBoolean(true);
+                new Thread(() -> pass(manager, node, true, isAnswered)).start();
+                new Thread(() -> pass(node, manager, false, isAnswered)).start();
+            }
+        } catch (IOException e) {
+            throw new IllegalStateException(e);
+        }
+    }
+
+    private void pass(Socket from, Socket to, boolean isToNode, AtomicBoolean isAnswered) {
+        byte[] buffer = new byte[65_536];
+        try (from; to) {
+            to.setTcpNoDelay(true);
+            for (int count; (count = from.getInputStream().read(buffer)) > 0; ) {
+                String text = new String(buffer, 0, count, StandardCharsets.ISO_8859_1);
+                if (!isToNode) {
+                    bytesFromNode.addAndGet(count);
+                    isAnswered.set(true);
+                } else if (isAnswered.getAndSet(false) && !text.contains("SUBSCRIBE")) {
+                    roundTrips.incrementAndGet();
+                }
+                if (mode == Mode.CLOSE || (mode == Mode.CLOSE_AT_WRITES && text.contains("HSET"))) {
+                    return;
+                }
+                if (mode != Mode.HANG) {
+                    to.getOutputStream().write(buffer, 0, count);
+                }
+            }
+        } catch (IOException e) {
+            // The other direction has closed both sockets.
+        }
+    }
+}

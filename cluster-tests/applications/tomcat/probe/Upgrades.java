@@ -1,0 +1,75 @@
+/** Tomcat A has the jar of release 0.3.0, and B the current one. */
+final class Upgrades {
+    private static final int OLD = Pair.A;
+    private static final int NEW = Pair.B;
+
+    private final Pair pair;
+
+    Upgrades(Pair pair) {
+        this.pair = pair;
+    }
+
+    void run() {
+        for (int first = OLD; first <= NEW; first++) {
+            int creator = first;
+            String name = "a session of the " + (first == OLD ? "old" : "new") + " jar ";
+            Probe.check(name + "has each change on both", () -> changes(creator));
+            Probe.check(name + "signs in and out on both", () -> logins(creator));
+            Probe.check(name + "lives while the other jar uses it", () -> timeouts(creator));
+        }
+        Probe.check("a session of the old jar stays with the Service that uses it", this::services);
+    }
+
+    private void services() throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browser().signIn(OLD, OLD);
+        Probe.expect("ada form ada", pair.inSecondService(NEW, site, second -> {
+            return browser.get(NEW, "account") + " " + browser.copyFor(second).get(NEW, "account")
+                    + " " + browser.get(OLD, "account");
+        }));
+    }
+
+    /** The session is large, so the new jar reads only after a sign of a change. */
+    private void changes(int creator) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browser();
+        browser.run(creator, "create fill:large:5000 badge:card:0 set:count:0");
+        StringBuilder items = new StringBuilder("0");
+        for (int count = 1; count <= 12; count++) {
+            int writer = count % 3 == 0 ? NEW : OLD;
+            browser.run(NEW, "get:count");
+            browser.run(writer, "add:card:" + count + " set:count:" + count);
+            items.append(", ").append(count);
+            Probe.expect(count + " [" + items + "]", browser.run(1 - writer, "get:count get:card"));
+        }
+        Probe.expect(browser.run(OLD, "created"), browser.run(NEW, "created"));
+    }
+
+    private void logins(int creator) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browser().signIn(creator, 1 - creator);
+        browser.run(NEW, "fill:large:5000");
+        Probe.expect("ada", browser.get(creator, "account"));
+        browser.run(creator, "logout");
+        Probe.expect("form", browser.get(1 - creator, "account"));
+        browser = site.browser().signIn(1 - creator, creator);
+        Probe.expect("ada", browser.get(1 - creator, "account"));
+        browser.run(creator, "invalidate");
+        Probe.expect("nobody", browser.run(1 - creator, "names"));
+    }
+
+    private void timeouts(int creator) throws Exception {
+        final int seconds = 4;
+        Site site = pair.deploy();
+        Browser browser = site.browser();
+        browser.run(creator, "create set:user:ada timeout:" + seconds);
+        long end = System.nanoTime() + seconds * 1_500_000_000L;
+        Probe.await("the timeout has passed", () -> {
+            Probe.expect("ada", browser.run(1 - creator, "get:user"));
+            return System.nanoTime() > end;
+        });
+        Probe.await("the session ends", () -> site.manager(OLD).getActiveSessions() == 0
+                && site.manager(NEW).getActiveSessions() == 0);
+        Probe.expect("nobody nobody", browser.run(OLD, "names") + " " + browser.run(NEW, "names"));
+    }
+}
