@@ -5,7 +5,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly USAGE="Builds replica-node as a static program in an archive, a container image and a Python wheel,
-and the session manager for Tomcat as a jar.
+and the session manager for Tomcat as two jars and a pom. TOMCAT9_HOME names a Tomcat 9, and
+CATALINA_HOME a Tomcat 10.1 or 11; the defaults are Debian's.
 
 Usage: cargo x dist [--profile NAME] [--out DIR] [--image NAME] [--processor NAME]...
 
@@ -122,9 +123,11 @@ trap 'rm -rf "$work"' EXIT
 version=$(cargo pkgid replica-node | sed 's/.*@//')
 image=${image:-replica-node:$version}
 
-# First the jar, so that a missing JDK is noticed before the long compilation.
-files=("replica-tomcat-$version.jar")
+# First the jars, so that a missing JDK is noticed before the long compilation.
+files=("replica-tomcat-$version"{.jar,-tomcat9.jar,.pom})
 scripts/packaging/tomcat.sh "$work/${files[0]}"
+scripts/packaging/tomcat.sh "$work/${files[1]}" "${TOMCAT9_HOME:-/usr/share/java/tomcat9}"
+sed "s/@VERSION@/$version/" scripts/packaging/replica-tomcat.pom >"$work/${files[2]}"
 for processor in "${processors[@]}"; do
     build_files "$processor"
 done

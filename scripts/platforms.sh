@@ -88,6 +88,7 @@ build_arm64() {
     version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     rust=$TARGET/tools/rust-arm64-$version
     debian gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user curl
+    debian default-jdk-headless tomcat10-common libtomcat9-java
     conda "$rust" "rust=$version" rust-std-{x86_64,aarch64}-unknown-linux-gnu="$version"
     PATH=$rust/bin:$PATH RUSTC=$rust/bin/rustc CARGO_TARGET_DIR=$rust/target \
         scripts/dist.sh --profile dev --processor aarch64 --image replica-node:platforms --out "$1"

@@ -46,10 +46,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Install what the jar for Tomcat is compiled against
+      - name: Install what the jars for Tomcat are compiled against
         run: |
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends default-jdk-headless tomcat10-common
+          sudo apt-get install -y --no-install-recommends default-jdk-headless tomcat10-common libtomcat9-java
       - run: cargo x dist --out target/artifacts
       - name: Install each file, and use a session
         run: >
@@ -58,7 +58,7 @@ jobs:
       - name: Leave out the files that the other runners have too
         run: |
           rm target/artifacts/SHA256SUMS
-          [[ $RUNNER_ARCH == X64 ]] || rm target/artifacts/*.jar
+          [[ $RUNNER_ARCH == X64 ]] || rm target/artifacts/*.jar target/artifacts/*.pom
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
