@@ -57,6 +57,7 @@ pub(crate) const TEST_STEPS: &[(&str, Step)] = &[
 /// The long forms of what `.ci/run` does. Together they take several hours.
 pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("package", |workspace| package(workspace, "--allow-dirty")),
+    ("floors", floors),
     ("comparisons", |workspace| check_comparisons(workspace, "--workspace")),
     ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
     ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
@@ -186,6 +187,10 @@ fn chart(workspace: &Workspace) -> Result<Outcome> {
         return Ok(missing("Helm is not installed: `micromamba install kubernetes-helm`"));
     }
     Ok(passed_if(status(&mut workspace.command("bash", &["scripts/chart.sh"]))?.success()))
+}
+
+fn floors(workspace: &Workspace) -> Result<Outcome> {
+    Ok(passed_if(status(&mut workspace.command("bash", &["scripts/floors.sh"]))?.success()))
 }
 
 /// Checks the format of the second workspace, and runs clippy on some of its programs, in the target

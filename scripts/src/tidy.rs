@@ -12,7 +12,6 @@ mod rust_source;
 mod shell_blocks;
 mod switches;
 mod tree;
-mod versions;
 mod vocabulary;
 
 use std::fmt::{self, Display};
@@ -49,7 +48,7 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 11] = [
+const CHECKS: [(&str, Check); 10] = [
     ("crate edges", manifest::check),
     ("module layers", layers::check),
     ("determinism fence", fence::check),
@@ -59,7 +58,6 @@ const CHECKS: [(&str, Check); 11] = [
     ("links", links::check),
     ("shell blocks", shell_blocks::check),
     ("published packages", packages::check),
-    ("minimal versions", versions::check),
     ("test switches", switches::check),
 ];
 
