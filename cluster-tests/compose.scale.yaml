@@ -11,7 +11,7 @@ services:
       REPLICA__APP__HTTP: "0.0.0.0:8080"
       # These endpoints have no password, so the port is published only on loopback.
       REPLICA__APP__CONTRACT: "true"
-      RUST_LOG: "${REPLICA_LOG:-info,openraft=off}"
+      RUST_LOG: "${REPLICA_LOG:-info}"
     ports: ["127.0.0.1::8080"]
     read_only: true
     cap_drop: ["ALL"]

@@ -28,7 +28,7 @@ x-node: &node
     start_period: 10s
 
 x-variables: &variables
-  RUST_LOG: "${REPLICA_LOG:-info,openraft=off}"
+  RUST_LOG: "${REPLICA_LOG:-info}"
   REPLICA__PERSISTENCE__DIR: "/data/sessions"
 
 services:

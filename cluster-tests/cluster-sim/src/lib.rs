@@ -64,7 +64,7 @@ struct Arguments {
     #[arg(long, requires_all = ["scenarios", "mode"], conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
     /// Also prints the logs of all nodes, with this filter. `request=debug` shows the requests.
-    #[arg(long, requires = "seed", num_args = 0..=1, default_missing_value = "info,openraft=off")]
+    #[arg(long, requires = "seed", num_args = 0..=1, default_missing_value = "info")]
     trace: Option<String>,
     /// Switches a rule of the protocol off.
     #[arg(long, value_parser = rule)]

@@ -16,7 +16,7 @@ pub(crate) fn take() -> String {
 
 pub(crate) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> impl Layer<S> {
     let lines = fmt::layer().without_time().with_ansi(false).with_writer(|| Collector);
-    lines.with_filter(EnvFilter::new("warn,openraft=off"))
+    lines.with_filter(EnvFilter::new("warn"))
 }
 
 struct Collector;

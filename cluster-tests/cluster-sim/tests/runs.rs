@@ -10,7 +10,7 @@ fn simulate(arguments: &str) -> Output {
 
 /// Without the last line, which has the processor time.
 fn trace(run: &str) -> String {
-    let output = simulate(&format!("{run} --trace info,openraft=off,request=debug"));
+    let output = simulate(&format!("{run} --trace info,request=debug"));
     assert!(output.status.success(), "{run}: {}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8_lossy(&output.stdout);
     printed.rsplit_once("simulated ").expect("the run ends with its times").0.to_owned()

@@ -28,7 +28,7 @@ async fn login(LoginSession(session): LoginSession, user: String) -> replica::Re
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt().with_env_filter("info,openraft=off").init();
+    tracing_subscriber::fmt().with_env_filter("info").init();
     let address = std::env::args().nth(1);
     let replica = match address {
         Some(_) => Replica::start(Config::from_env()?).await?,

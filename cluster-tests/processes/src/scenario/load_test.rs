@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Log level of the nodes, without the details of Raft.
-pub(crate) const LOG_LEVEL: &str = "info,openraft=error";
+pub(crate) const LOG_LEVEL: &str = "info,openraft=error,openraft::unmute=debug";
 
 /// Voters of a cluster with three or more nodes.
 const VOTERS: usize = 3;

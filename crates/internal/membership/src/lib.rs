@@ -14,6 +14,7 @@
 //!   access         which node may propose which change (pure)
 //!   machine        state machine for openraft
 //!   network        sends requests to other voters
+//! muting           keeps openraft's lines out of the application's log
 //! store            vote, log and snapshot, in memory
 //! released_log     reads the members from the disk of release 0.1.0
 //! wire, link       encoding and transport of requests
@@ -28,6 +29,7 @@ mod golden_tests;
 #[cfg(feature = "hostile-testing")]
 pub mod hostile;
 mod link;
+mod muting;
 mod proposal_client;
 mod raft_types;
 mod released_log;

@@ -4,6 +4,8 @@ use membership_machine::{RaftId, RaftNode};
 use protocol::{CommandError, MembershipCommand, MembershipState};
 use serde::{Deserialize, Serialize};
 
+use crate::muting::RaftRuntime;
+
 /// Result of applying a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandResult {
@@ -22,6 +24,7 @@ openraft::declare_raft_types!(
         Node = RaftNode,
         Entry = openraft::Entry<TypeConfig>,
         SnapshotData = MembershipState,
+        AsyncRuntime = RaftRuntime,
 );
 
 pub(crate) type Entry = openraft::Entry<TypeConfig>;

@@ -6,9 +6,8 @@ use tracing_subscriber::EnvFilter;
 
 use crate::cli::LogFormat;
 
-/// Default filter if `RUST_LOG` is not set. openraft logs normal events as errors, for example
-/// while a cluster is founded. The crate `membership` logs what an operator must know.
-const DEFAULT: &str = "info,openraft=off";
+/// Default filter if `RUST_LOG` is not set.
+const DEFAULT: &str = "info";
 
 /// Starts logging, filtered by `RUST_LOG`.
 pub(super) fn start(format: LogFormat) {

@@ -166,7 +166,7 @@ fn a_node_ends_when_its_standard_input_is_closed() {
 fn an_ordinary_stop_is_logged_in_words_and_warns_about_nobody() {
     let cluster = Cluster::new(3);
     let names = ["n1", "n2", "n3"];
-    let level = "info,openraft=off,replica_membership_machine::leader=debug";
+    let level = "info,replica_membership_machine::leader=debug";
     let mut nodes =
         names.map(|name| Process::start(cluster.node(name).env("RUST_LOG", level)).unwrap());
     for node in &nodes {

@@ -228,9 +228,8 @@ impl Voter {
                 VoterChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
                 VoterChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
             };
-            let changed =
-                tokio::time::timeout(time_limit, raft.change_membership(members, false)).await;
-            match changed {
+            let change = self.shared.muting.during(raft.change_membership(members, false));
+            match tokio::time::timeout(time_limit, change).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                     Err(match error {
@@ -320,7 +319,8 @@ impl VoterShared {
         if !is_leader || self.has_lost_quorum() {
             return ProposalResult::NotLeader;
         }
-        let written = tokio::time::timeout_at(deadline, raft.client_write(command)).await;
+        let write = self.muting.during(raft.client_write(command));
+        let written = tokio::time::timeout_at(deadline, write).await;
         let Ok(result) = written else { return ProposalResult::Unknown };
         // On any error the entry may still be committed: openraft reports the same error for a
         // deposed leader and for a follower.

@@ -147,14 +147,17 @@ impl Voter {
         request: RaftRequest,
     ) -> RaftResponse {
         let stopped = RaftResponse::Rejected(RequestRejection::NotRunning);
+        let muting = &self.shared.muting;
         match request {
             RaftRequest::Append(rpc) => {
-                raft.append_entries(rpc).await.map_or(stopped, RaftResponse::Append)
+                muting.during(raft.append_entries(rpc)).await.map_or(stopped, RaftResponse::Append)
             }
-            RaftRequest::Vote(rpc) => raft.vote(rpc).await.map_or(stopped, RaftResponse::Vote),
+            RaftRequest::Vote(rpc) => {
+                muting.during(raft.vote(rpc)).await.map_or(stopped, RaftResponse::Vote)
+            }
             RaftRequest::Snapshot { vote, meta, membership_state } => {
                 let snapshot = Snapshot { meta, snapshot: membership_state };
-                let installed = raft.install_full_snapshot(vote, snapshot).await;
+                let installed = muting.during(raft.install_full_snapshot(vote, snapshot)).await;
                 installed.map_or(stopped, |response| RaftResponse::Snapshot { vote: response.vote })
             }
             RaftRequest::Propose { command, wait_ms } => {

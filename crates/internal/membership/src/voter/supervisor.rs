@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::link::RaftTransport;
+use crate::muting::Muting;
 use crate::raft_types::TypeConfig;
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
@@ -51,6 +52,8 @@ struct AnnouncedVoters {
 /// State shared by a voter handle and its supervisor task.
 pub(crate) struct VoterShared {
     pub(crate) raft: Raft,
+    /// Each call to `raft` that is awaited runs in [`Muting::during`].
+    pub(crate) muting: Muting,
     pub(crate) raft_id: RaftId,
     pub(crate) group: RaftGroup,
     pub(crate) network: VoterClients,
@@ -77,14 +80,17 @@ impl VoterShared {
         let network = VoterClients::new(link, group, raft_id, pause);
         let views = watch::Sender::new(Arc::new(View::fixed([], Copies::All)));
         let machine = StateMachine::new(store.clone(), settings.slots, views.clone());
-        let raft = Raft::new(raft_id, config, network.clone(), store, machine).await?;
+        let muting = Muting::for_current_subscriber();
+        let raft =
+            muting.during(Raft::new(raft_id, config, network.clone(), store, machine)).await?;
         // Raft publishes its first metrics before it answers this.
-        raft.is_initialized().await?;
+        muting.during(raft.is_initialized()).await?;
         if group.founder == raft_id {
-            raft.trigger().elect().await?;
+            muting.during(raft.trigger().elect()).await?;
         }
         Ok(Self {
             raft,
+            muting,
             raft_id,
             group,
             network,
@@ -174,10 +180,10 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
         if decision.elect {
             tracing::info!(voter = %shared.raft_id, "no leader for too long: starting an election");
             // An error means that Raft stopped; the next tick notices.
-            let _ = raft.trigger().elect().await;
+            let _ = shared.muting.during(raft.trigger().elect()).await;
         }
     }
-    if let Err(error) = shared.raft.shutdown().await {
+    if let Err(error) = shared.muting.during(shared.raft.shutdown()).await {
         tracing::error!(voter = %shared.raft_id, %error, "Raft did not shut down cleanly");
     }
 }
