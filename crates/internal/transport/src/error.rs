@@ -106,9 +106,16 @@ impl AttemptError {
     }
 
     /// Describes the refused process in the log.
-    pub(crate) fn refused(&self, peer: &NodeName) -> String {
-        let Self::NameInUse { linked, refused, .. } = self else { return peer.to_string() };
-        format!("a second process as {peer}, at {refused}: {peer} already runs at {linked}")
+    pub(crate) fn refused(&self, peer: &NodeName, address: Option<&str>) -> String {
+        if let Self::NameInUse { linked, refused, .. } = self {
+            return format!(
+                "a second process as {peer}, at {refused}: {peer} already runs at {linked}"
+            );
+        }
+        match address {
+            Some(address) => format!("{peer} at {}", address.escape_debug()),
+            None => peer.to_string(),
+        }
     }
 
     /// The code with which the peer closed the connection, if it did.

@@ -151,7 +151,23 @@ fn a_start_and_a_rolling_restart_log_no_warning_and_no_internal_number() {
         // A busy machine causes this warning, and deserves it.
         for line in node.error_lines().iter().filter(|line| !line.contains("was paused")) {
             let is_plain = line.contains(" INFO ") && !line.split([' ', ',']).any(is_internal);
-            assert!(is_plain, "{line}\n{}", node.errors());
+            assert!(is_plain && !line.contains("openraft"), "{line}\n{}", node.errors());
+            if line.contains("is reachable") || line.contains("link with") {
+                let names_address = seeds.iter().any(|seed| line.contains(&format!("\"{seed}\"")));
+                assert!(names_address, "{line}");
+            }
         }
+    }
+}
+
+#[test]
+fn the_lines_of_raft_can_be_turned_on() {
+    for (filter, line) in
+        [("info,openraft::unmute=debug", "INFO openraft::"), ("info,openraft=debug", "DEBUG")]
+    {
+        let seeds = free_udp_ports(1).unwrap();
+        let mut command = node(&new_secret(), &seeds, seeds[0]);
+        let node = Process::start(command.env("RUST_LOG", filter)).unwrap();
+        node.wait_for_error(line).unwrap();
     }
 }

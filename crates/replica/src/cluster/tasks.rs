@@ -1,6 +1,6 @@
 //! The background tasks of a process: reading frames, ticking, and reloading the token keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(crate) fn start(
 async fn read(driver: Arc<Driver>, events: Events, fatal: Fatal) {
     let mut reader = Reader {
         driver: driver.clone(),
-        connected: BTreeSet::new(),
+        connected: BTreeMap::new(),
         refused: BTreeMap::new(),
         long_messages: BTreeMap::new(),
     };
@@ -57,8 +57,9 @@ async fn read(driver: Arc<Driver>, events: Events, fatal: Fatal) {
 /// What the earlier events of some peers mean for their next ones.
 struct Reader {
     driver: Arc<Driver>,
-    /// Peers whose handshake was accepted.
-    connected: BTreeSet<NodeName>,
+    /// Peers whose handshake was accepted, with their addresses. The endpoint may have forgotten a
+    /// peer when its link ends.
+    connected: BTreeMap<NodeName, Option<String>>,
     /// Why each peer was last refused. Repeated refusals are logged once.
     refused: BTreeMap<NodeName, Mismatch>,
     long_messages: BTreeMap<(NodeName, Lane), Assembler>,
@@ -72,26 +73,29 @@ impl Reader {
                 Ok(hello) => {
                     refused.remove(&peer);
                     driver.handle_up(&peer, hello);
-                    connected.insert(peer);
+                    let address = driver.endpoint.address_of(&peer);
+                    connected.insert(peer, address);
                 }
                 Err(mismatch) => {
                     driver.meters.hellos_refused.count();
+                    let address = driver.endpoint.address_of(&peer);
                     if mismatch == Mismatch::Superseded {
                         driver.endpoint.displace(&peer, &mismatch.to_string());
                     } else {
                         driver.endpoint.disconnect(&peer, &mismatch.to_string());
                     }
                     if refused.insert(peer.clone(), mismatch) != Some(mismatch) {
-                        tracing::error!("no link with {peer}: {mismatch}");
+                        tracing::error!(address, "no link with {peer}: {mismatch}");
                     }
                 }
             },
-            Event::Down { peer, reason } if connected.remove(&peer) => {
-                tracing::info!("link with {peer} ended: {reason}");
+            Event::Down { peer, reason } => {
+                let Some(address) = connected.remove(&peer) else { return };
+                tracing::info!(address, "link with {peer} ended: {reason}");
                 long_messages.retain(|(sender, _), _| *sender != peer);
                 driver.handle_down(&peer);
             }
-            Event::Frame { peer, lane, frame } if connected.contains(&peer) => {
+            Event::Frame { peer, lane, frame } if connected.contains_key(&peer) => {
                 if is_part(&frame) && lane != Lane::Control {
                     let earlier = long_messages.entry((peer.clone(), lane)).or_default();
                     driver.handle_part(&peer, lane, earlier, &frame);
@@ -99,7 +103,7 @@ impl Reader {
                     driver.handle_frame(&peer, lane, &frame);
                 }
             }
-            Event::Down { .. } | Event::Frame { .. } => {}
+            Event::Frame { .. } => {}
         }
     }
 }

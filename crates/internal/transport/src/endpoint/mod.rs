@@ -282,6 +282,11 @@ impl Endpoint {
         self.shared.peers.all().iter().map(|peer| peer_status(peer)).collect()
     }
 
+    /// Where a peer or a stranger runs, for log lines; `None` for an unknown node.
+    pub fn address_of(&self, peer: &NodeName) -> Option<String> {
+        self.shared.peers.address(peer)
+    }
+
     /// The smoothed round trip of the live and bulk lanes to a peer; `None` without a link.
     pub fn round_trip(&self, peer: &NodeName) -> Option<Duration> {
         self.shared.peers.link(peer).map(|link| link.data_rtt())

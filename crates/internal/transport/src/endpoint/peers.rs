@@ -57,6 +57,10 @@ impl Peers {
         self.known.read().get(name)?.state.lock().link.clone()
     }
 
+    pub(crate) fn address(&self, name: &NodeName) -> Option<String> {
+        self.known.read().get(name)?.known_address()
+    }
+
     /// Replaces the list of peers. A stranger in the list becomes a peer and keeps its link.
     pub(crate) fn set(&self, shared: &Arc<Shared>, peers: Vec<PeerAddress>) {
         let mut wanted: BTreeMap<NodeName, String> =
@@ -114,7 +118,7 @@ impl Peers {
             return send_offer(shared, peer, offer);
         }
         if let Err(refusal) = self.admits_stranger(&known) {
-            shared.refuse(refusal, name);
+            shared.refuse(refusal, format_args!("{name} at {}", offer.connection.remote_address()));
             return offer.refuse(Close::Refused, &shared.reason_text(refusal));
         }
         let peer = start_link_task(shared, tasks, name.clone(), None);
@@ -147,9 +151,11 @@ impl Peers {
 }
 
 fn send_offer(shared: &Shared, peer: &Peer, offer: Offer) {
-    peer.record_host(Side::Server, offer.connection.remote_address().ip());
+    let from = offer.connection.remote_address();
+    peer.record_host(Side::Server, from.ip());
+    *peer.connected_from.lock() = Some(from);
     if let Err(refused) = peer.offers.try_send(offer) {
-        shared.refuse(Refusal::Busy, &peer.name);
+        shared.refuse(Refusal::Busy, format_args!("{} at {from}", peer.name));
         refused.into_inner().refuse(Close::Busy, "too many concurrent attempts");
     }
 }
@@ -170,6 +176,7 @@ fn start_link_task(
         offers,
         target: watch::Sender::new(LinkTarget { address, end: None }),
         hosts: Mutex::default(),
+        connected_from: Mutex::default(),
     });
     let link_task = LinkTask::new(shared.clone(), peer.clone());
     let task = shared.spawn(async move {

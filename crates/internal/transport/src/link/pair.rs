@@ -9,7 +9,7 @@
 //! A name identifies one process. While the connected process answers, another one with the same
 //! certificate is refused and told why (`attempt.rs`).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -41,11 +41,18 @@ pub(crate) struct Peer {
     pub(crate) target: watch::Sender<LinkTarget>,
     /// The host that was last dialled, and the host from which the peer last connected.
     pub(crate) hosts: Mutex<[Option<IpAddr>; 2]>,
+    /// The address from which the peer last connected.
+    pub(crate) connected_from: Mutex<Option<SocketAddr>>,
 }
 
 impl Peer {
     pub(crate) fn address(&self) -> Option<String> {
         self.target.borrow().address.clone()
+    }
+
+    /// The dialled address, or the address from which a stranger has connected.
+    pub(crate) fn known_address(&self) -> Option<String> {
+        self.address().or_else(|| self.connected_from.lock().map(|from| from.to_string()))
     }
 
     /// True if the node dialled this one and is not in the list of peers.
@@ -239,8 +246,9 @@ impl LinkTask {
     }
 
     fn handle_failure(&mut self, error: &AttemptError, side: Side) {
+        let address = self.peer.known_address();
         if let Some(refusal) = error.refusal(side) {
-            self.shared.refuse(refusal, error.refused(&self.peer.name));
+            self.shared.refuse(refusal, error.refused(&self.peer.name, address.as_deref()));
         }
         if side.is_server() {
             return;
@@ -261,9 +269,9 @@ impl LinkTask {
         // The attempts are repeated, so log each reason only once.
         let is_new = last.as_ref() != Some(&reason_text);
         if is_new && matches!(close, Some(Close::Refused | Close::NameInUse)) {
-            tracing::warn!("{reason_text}");
+            tracing::warn!(address, "{reason_text}");
         } else {
-            tracing::debug!("{reason_text}");
+            tracing::debug!(address, "{reason_text}");
         }
     }
 

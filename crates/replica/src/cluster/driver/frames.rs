@@ -98,7 +98,8 @@ impl Driver {
             }
             (Err(error), _) => {
                 self.meters.frames_undecodable.count();
-                tracing::error!("{peer}: {error}; disconnecting");
+                let address = self.endpoint.address_of(peer);
+                tracing::error!(address, "{peer}: {error}; disconnecting");
                 self.endpoint.disconnect(peer, &error.to_string());
             }
         }
@@ -129,6 +130,7 @@ impl Driver {
             Err(SendError::TooLarge) => {
                 self.meters.sends_too_large.count();
                 tracing::error!(
+                    address = self.endpoint.address_of(peer),
                     "a message of {bytes} bytes is too long for {peer}: delete the key that has \
                      grown to this size"
                 );

@@ -33,7 +33,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
-use protocol::{Doubt, Event, Lane, LivenessEvent, Node, Options, SurplusGuard, Transmit};
+use protocol::{
+    Doubt, Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
+};
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName};
@@ -236,12 +238,12 @@ impl Driver {
                     }
                 }
                 LivenessEvent::Reachable(name, incarnation) => {
-                    tracing::info!("{name} is reachable");
+                    tracing::info!(address = self.address_of(&name), "{name} is reachable");
                     self.call_all(|node, now| node.handle_reachable(incarnation, true, now));
                 }
                 LivenessEvent::Suspected(name, incarnation) => {
                     if cluster.view.members.iter().any(|it| it.name == name && !it.leaving) {
-                        tracing::warn!("{name} does not answer");
+                        tracing::warn!(address = self.address_of(&name), "{name} does not answer");
                     }
                     self.call_all(|node, now| node.handle_reachable(incarnation, false, now));
                     self.notify_membership(MembershipEvent::Changed);
@@ -252,6 +254,11 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// For a log line about this member.
+    fn address_of(&self, name: &MemberName) -> Option<String> {
+        self.endpoint.address_of(&name.0.parse().ok()?)
     }
 
     fn call_all(&self, mut call: impl FnMut(&mut Node, Time)) {
@@ -311,7 +318,11 @@ impl Driver {
             Event::Violation(incarnation, violation) => {
                 self.meters.violations.count();
                 if let Some(peer) = self.peers.name_of(incarnation) {
-                    tracing::error!("{peer} broke the protocol: {violation}; disconnecting");
+                    let address = self.endpoint.address_of(&peer);
+                    tracing::error!(
+                        address,
+                        "{peer} broke the protocol: {violation}; disconnecting"
+                    );
                     self.endpoint.disconnect(&peer, &violation.to_string());
                 }
             }

@@ -73,7 +73,7 @@ impl Profiles {
 
     /// This lasts as long as the process, and spreads to its peers: the sessions of an application
     /// outlive its nodes.
-    fn note_application(&mut self, peer: &NodeName) {
+    fn note_application(&mut self, peer: &NodeName, address: Option<&str>) {
         if self.own.knows_application {
             return;
         }
@@ -83,6 +83,7 @@ impl Profiles {
             is_closed.send_replace(true);
             remove_visitor_settings(&mut self.own.settings);
             tracing::info!(
+                address,
                 "{peer} reports an application in this cluster, so the pages and endpoints without \
                  a password now answer 403; app.contract = true would keep them open"
             );
@@ -134,7 +135,8 @@ impl Driver {
             remove_visitor_settings(&mut profile.settings);
         }
         if profile.knows_application {
-            self.profiles.lock().note_application(peer);
+            let address = self.endpoint.address_of(peer);
+            self.profiles.lock().note_application(peer, address.as_deref());
         }
         self.profiles.lock().peers.insert(member_name(peer), Arc::new(profile));
         self.review_user_limit();
