@@ -151,7 +151,7 @@ impl Repository {
     }
 
     /// The user and the timeouts of a new session.
-    fn creation(&self, new: &NewSession, replaces: Option<SessionKey>) -> Creation {
+    pub(super) fn creation(&self, new: &NewSession, replaces: Option<SessionKey>) -> Creation {
         let section = self.config.session();
         let idle = match &new.user {
             Some(_) => section.idle_timeout,

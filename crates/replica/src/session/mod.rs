@@ -183,25 +183,48 @@ impl Session {
 
     /// When the session expires if it is not used again; never later than its absolute timeout.
     /// `None` if it does not [exist](Self::exists). It may be served for a little longer.
+    ///
+    /// In a web request, this is the time that holds after the response: the request counts as a
+    /// use unless it has called [`do_not_prolong`](Self::do_not_prolong), and new timeouts apply.
     #[must_use]
     pub fn expires(&self) -> Option<SystemTime> {
         let working = self.working();
-        let data = &working.data;
-        let idle = data.last_access.plus(data.header.idle_ms);
-        working.found.key().map(|_| system_time(idle.min(data.header.hard_deadline)))
+        if !working.found.exists() {
+            return None;
+        }
+        if working.awaits_new_id() {
+            let next = self.repository().creation(&working.new_session(), None);
+            let end = self.repository().now().plus(next.idle_ms.min(next.absolute_ms));
+            return Some(system_time(next.deadline.map_or(end, |deadline| deadline.min(end))));
+        }
+        let header = &working.data.header;
+        Some(system_time(working.last_use().plus(header.idle_ms).min(header.hard_deadline)))
     }
 
     /// The secret session id, for programs without the web layer; `None` if the session does not
-    /// [exist](Self::exists).
+    /// [exist](Self::exists). After a sign-in or a renewal, [`save`](Self::save) first: until then
+    /// this is the id that ends.
     #[must_use]
     pub fn id(&self) -> Option<SessionId> {
         self.working().found.id().cloned()
     }
 
     /// Names this session in lists; `None` if it does not [exist](Self::exists).
+    ///
+    /// After [`sign_in`](Self::sign_in), [`renew`](Self::renew) or a new timeout, this names the
+    /// session that the next commit creates. If that commit fails, no session gets this handle.
     #[must_use]
     pub fn handle(&self) -> Option<SessionHandle> {
-        self.working().found.key().map(SessionHandle)
+        let mut working = self.working();
+        if !working.awaits_new_id() {
+            return working.found.key().map(SessionHandle);
+        }
+        // A running commit has taken the id of the new session out of the plan.
+        if self.0.commit_lock.available_permits() == 0 {
+            return None;
+        }
+        let id = working.next_id(|user| self.repository().generate_id(user));
+        Some(SessionHandle(id.key()))
     }
 
     /// The signed version token. The client must send it with its next request to read its own

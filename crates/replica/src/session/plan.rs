@@ -25,7 +25,8 @@ pub(crate) struct Plan {
     pub(super) refresh_token: Option<NewRefreshToken>,
     /// The user whose other sessions end, until that has succeeded.
     pub(crate) end_others_of: Option<UserName>,
-    /// True once the request has called `sign_in` or `renew`, even if that is committed.
+    /// True once the request has called `sign_in` or `renew`, even if that is committed. A new
+    /// timeout changes the id too, but grants nothing and does not count.
     pub(crate) has_new_id: bool,
 }
 
@@ -106,11 +107,16 @@ impl Plan {
 
     /// Gives the session a fresh id. One that does not exist yet gets one anyway.
     pub(super) fn renew(&mut self, exists: bool) {
+        self.replace_session(exists);
+        self.has_new_id = true;
+    }
+
+    /// Continues the session under another id, unless a step already replaces the session.
+    pub(super) fn replace_session(&mut self, exists: bool) {
         if self.step == Step::Keep && exists {
             self.step = Step::Renew;
             self.lifetime = Lifetime::default();
         }
-        self.has_new_id = true;
     }
 
     pub(super) fn sign_out(&mut self) {
@@ -184,6 +190,11 @@ impl Plan {
 }
 
 impl Step {
+    /// True if a session with another id takes the place of the present session.
+    pub(super) const fn replaces_session(&self) -> bool {
+        matches!(self, Self::SignIn { .. } | Self::Resume(_) | Self::Renew)
+    }
+
     pub(crate) fn signs_out(&self) -> bool {
         matches!(self, Self::SignOut | Self::SignIn { follows_sign_out: true, .. })
     }

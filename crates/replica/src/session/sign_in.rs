@@ -198,20 +198,18 @@ impl Session {
     /// From now on the session ends if it is not used for this time, at most 30 days.
     ///
     /// The timeouts of a session never change, because its end is remembered only until its
-    /// deadline. So this [renews](Self::renew) the session: it gets a fresh id, and keeps its user
-    /// and attributes.
+    /// deadline. So the session gets a fresh id, and keeps its user and attributes. Unlike after
+    /// [`renew`](Self::renew), a response with a status such as 401 still commits the edits.
+    ///
+    /// A later [`sign_in`](Self::sign_in) chooses the timeouts anew.
     pub fn set_idle_timeout(&self, timeout: Duration) {
-        let mut working = self.working();
-        working.renew();
-        working.plan.lifetime.idle_ms = Some(self.timeout_ms(timeout));
+        self.working().next_lifetime().idle_ms = Some(self.timeout_ms(timeout));
     }
 
     /// The session ends after this time from now, at most 30 days. Like
-    /// [`set_idle_timeout`](Self::set_idle_timeout), this renews the session.
+    /// [`set_idle_timeout`](Self::set_idle_timeout), this gives the session a fresh id.
     pub fn set_absolute_timeout(&self, timeout: Duration) {
-        let mut working = self.working();
-        working.renew();
-        working.plan.lifetime.absolute_ms = Some(self.timeout_ms(timeout));
+        self.working().next_lifetime().absolute_ms = Some(self.timeout_ms(timeout));
     }
 }
 

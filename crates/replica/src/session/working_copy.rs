@@ -66,6 +66,8 @@ pub(super) struct Options {
     pub(super) ack_level: Option<Ack>,
     /// False if this request does not count as a use of the session.
     pub(super) prolongs: bool,
+    /// When a web request has opened the session. Other callers use a session only by saving it.
+    pub(super) requested_at: Option<Time>,
     /// Lower limit for both timeouts of a new session, for adapters.
     pub(super) lifetime_ms_min: u64,
 }
@@ -92,7 +94,13 @@ impl WorkingCopy {
             done: Done::default(),
             data,
             before: None,
-            options: Options { limits, ack_level: None, prolongs: true, lifetime_ms_min: 0 },
+            options: Options {
+                limits,
+                ack_level: None,
+                prolongs: true,
+                requested_at: None,
+                lifetime_ms_min: 0,
+            },
             refresh_cookie: RefreshCookie::default(),
             #[cfg(feature = "axum")]
             forms: Forms::default(),
@@ -164,6 +172,20 @@ impl WorkingCopy {
         !self.plan.is_empty(self.found.exists())
     }
 
+    /// True if the next commit gives the client a session with another id.
+    pub(super) const fn awaits_new_id(&self) -> bool {
+        self.plan.step.replaces_session() && !self.done.is_answered
+    }
+
+    /// The last use of the session. This request counts before its use is recorded.
+    pub(super) fn last_use(&self) -> Time {
+        let is_use = (self.options.prolongs || self.is_dirty()) && !self.found.is_unavailable();
+        match self.options.requested_at {
+            Some(requested_at) if is_use => requested_at.max(self.data.last_access),
+            Some(_) | None => self.data.last_access,
+        }
+    }
+
     /// The id on which a form of an earlier response depends.
     #[cfg(feature = "axum")]
     pub(super) fn present_id(&self) -> Option<&SessionId> {
@@ -202,6 +224,13 @@ impl WorkingCopy {
 
     pub(super) fn renew(&mut self) {
         self.plan.renew(self.found.exists());
+    }
+
+    /// The timeouts of the next session. The present session cannot change its timeouts, so the next
+    /// commit replaces it.
+    pub(super) fn next_lifetime(&mut self) -> &mut Lifetime {
+        self.plan.replace_session(self.found.exists());
+        &mut self.plan.lifetime
     }
 
     /// Ends all other sessions of the user. This one gets a fresh id.

@@ -30,7 +30,7 @@ use crate::replica::Replica;
 /// | status | committed |
 /// |---|---|
 /// | 5xx, 408 | only a sign-out |
-/// | another 4xx, after `sign_in` or `renew` | only a sign-out |
+/// | another 4xx, after `sign_in`, `renew` or `sign_out_others` | only a sign-out |
 /// | any other | everything |
 ///
 /// A failed gRPC call counts like the HTTP status of its code.

@@ -211,3 +211,24 @@ async fn pages_without_a_session_can_renew_a_rolling_login() {
     }
     assert_eq!(browser.ok(&app(&node), "/whoami").await, "ada");
 }
+
+#[tokio::test]
+async fn a_request_sees_the_expiry_that_it_gives_its_session() {
+    let prolongs: fn(&Session) = |_| {};
+    let polls: fn(&Session) = Session::do_not_prolong;
+    let shortens: fn(&Session) = |session| session.set_idle_timeout(5 * MINUTE);
+    let limits: fn(&Session) = |session| session.set_absolute_timeout(2 * MINUTE);
+    for (handler, minutes) in [(prolongs, 50), (polls, 30), (shortens, 25), (limits, 22)] {
+        let node = Replica::local().await.unwrap();
+        let countdown = page(&node, async move |session: Session| {
+            handler(&session);
+            let life = session.expires().unwrap().duration_since(session.created().unwrap());
+            (life.unwrap().as_secs() / 60).to_string()
+        });
+        let session = signed_in(&node, "ada").await;
+        node.advance_clock(20 * MINUTE);
+        // Outside of a request, opening a session is no use of it.
+        assert_eq!(reopen(&node, &session).await.expires(), session.expires());
+        assert_eq!(Browser::with_session(&session).ok(&countdown, "/").await, minutes.to_string());
+    }
+}

@@ -1,6 +1,7 @@
 //! Edits of requests whose response reports a failure.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
@@ -10,12 +11,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::FutureExt as _;
 use replica::testing::Browser;
-use replica::{Session, SessionLayer};
+use replica::{Replica, Session, SessionLayer};
 use tokio::sync::Notify;
 
 use crate::cluster::Cluster;
 use crate::support::{
-    BrowserExt as _, COUNT, ID, THEME, page, set_cookies, until_user_has, visited,
+    BrowserExt as _, COUNT, ID, THEME, app, page, set_cookies, until_user_has, visited,
 };
 
 /// Statuses that discard all edits.
@@ -97,6 +98,32 @@ async fn plain_edits_are_kept_at_4xx_and_dropped_at_5xx() {
         let answer = browser.expect(&answers(&cluster, status, add), "/", status).await;
         assert_eq!(answer.headers().contains_key("replica-ack"), expected == "11", "{status}");
         assert_eq!(browser.ok(cluster.app(2), "/count").await, expected, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_request_that_sets_a_timeout_keeps_its_edits() {
+    const TIMEOUT: Duration = Duration::from_secs(300);
+    let node = Replica::local().await.unwrap();
+    for set_timeout in [Session::set_idle_timeout, Session::set_absolute_timeout] {
+        let second_factor = page(&node, async move |session: Session| {
+            let tries = session.add(COUNT, 1).unwrap();
+            set_timeout(&session, TIMEOUT);
+            (StatusCode::UNAUTHORIZED, tries.to_string())
+        });
+        let login = page(&node, async move |session: Session| {
+            session.sign_in("ada").unwrap();
+            set_timeout(&session, TIMEOUT);
+            StatusCode::UNAUTHORIZED
+        });
+        let mut browser = Browser::default();
+        for tries in ["1", "2", "3"] {
+            assert_eq!(browser.get(&second_factor, "/").await.body(), tries);
+        }
+        browser.get(&login, "/").await;
+        assert_eq!(browser.ok(&app(&node), "/whoami").await, "anonymous");
+        node.advance_clock(2 * TIMEOUT);
+        assert_eq!(browser.ok(&app(&node), "/whoami").await, "nobody", "the timeout holds too");
     }
 }
 

@@ -3,11 +3,13 @@
 use std::time::{Duration, SystemTime};
 
 use axum::http::StatusCode;
-use replica::{Attributes, Error, OpenError, Register};
+use replica::testing::Browser;
+use replica::{Attributes, Error, OpenError, Register, Replica, Session, SignIn};
 
 use crate::cluster::Cluster;
 use crate::support::{
-    BrowserExt as _, ID, THEME, TOKEN, reopen, set_cookies, signed_in, until, visited,
+    BrowserExt as _, ID, MONTH, THEME, TOKEN, app, page, reopen, set_cookies, signed_in, until,
+    visited,
 };
 
 /// Promises P1, P5.
@@ -184,4 +186,32 @@ async fn a_login_that_keeps_attributes_fails_while_they_are_unavailable() {
     assert!(matches!(refused, Err(Error::Open(OpenError::Unavailable))), "{refused:?}");
     session.sign_in_with("ada", Attributes::Clear).unwrap();
     session.save().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_handle_after_a_sign_in_or_a_renewal_names_the_new_session() {
+    let node = Replica::local().await.unwrap();
+    let changes: [fn(&Session); 4] = [
+        |session| session.sign_in("ada").unwrap(),
+        |session| session.sign_in_with("ada", SignIn::new().remember(MONTH)).unwrap(),
+        |session| session.renew(),
+        |session| session.sign_out_others(),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let login = page(&node, async move |session: Session| {
+            change(&session);
+            session.handle().unwrap().to_string()
+        });
+        let mut browser = Browser::signed_in(&node, "ada").await.unwrap();
+        let handle = browser.ok(&login, "/").await.parse().unwrap();
+        assert_eq!(browser.ok(&app(&node), "/whoami").await, "ada", "{number}");
+        node.end_one("ada", handle).await.unwrap();
+        assert_eq!(browser.ok(&app(&node), "/whoami").await, "nobody", "{number}");
+    }
+
+    let first_visit = node.new_session();
+    first_visit.sign_in("bob").unwrap();
+    let handle = first_visit.handle();
+    first_visit.save().await.unwrap();
+    assert!(handle.is_some() && handle == first_visit.handle());
 }

@@ -73,6 +73,7 @@ impl ClientSession {
             Box::pin(client.cookies.use_refresh_tokens(&session)).await;
         }
         spare.accept_forms(&mut session.working());
+        session.working().options.requested_at = Some(repository.now());
         Self { session, client }
     }
 

@@ -56,7 +56,7 @@ pub(crate) struct OldSession {
 }
 
 impl WorkingCopy {
-    pub(super) fn new_session(&self) -> NewSession {
+    pub(crate) fn new_session(&self) -> NewSession {
         let step = self.plan.step.clone();
         let user = if step == Step::Keep { None } else { self.user().cloned() };
         let mut lifetime = self.plan.lifetime;
