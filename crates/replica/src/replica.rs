@@ -66,9 +66,9 @@ pub(crate) struct Shared {
     #[cfg(feature = "keyspace")]
     pub(crate) keyspace: keyspace::KeyspaceLink,
     pub(crate) resp_refusals: Refusals,
-    /// Logs the warning about cookies over plain HTTP only once.
+    /// The warnings about cookies that were logged. Every later login would repeat them.
     #[cfg(feature = "axum")]
-    pub(crate) plain_http_warning: std::sync::Once,
+    pub(crate) cookie_warnings: Mutex<std::collections::BTreeSet<&'static str>>,
     pub(crate) tasks: Mutex<JoinSet<()>>,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<LogThread>,

@@ -149,7 +149,7 @@ impl Replica {
             keyspace: Default::default(),
             resp_refusals: Default::default(),
             #[cfg(feature = "axum")]
-            plain_http_warning: std::sync::Once::new(),
+            cookie_warnings: Mutex::default(),
             tasks: Mutex::new(tasks),
             log,
         };

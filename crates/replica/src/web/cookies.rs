@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use cookie::{Cookie, SameSite as Same};
 use memchr::memchr;
 use smallvec::SmallVec;
 
@@ -104,9 +103,9 @@ pub(super) struct CookieWriter {
 impl CookieWriter {
     pub(super) fn new(section: &CookieSection) -> Self {
         let (same_site, for_forms) = match section.same_site {
-            SameSite::Lax => (Same::Lax, Same::Lax),
-            SameSite::Strict => (Same::Strict, Same::Lax),
-            SameSite::None => (Same::None, Same::None),
+            SameSite::Lax => ("Lax", "Lax"),
+            SameSite::Strict => ("Strict", "Lax"),
+            SameSite::None => ("None", "None"),
         };
         Self {
             section: section.clone(),
@@ -134,18 +133,20 @@ impl CookieWriter {
     }
 }
 
-fn attributes(section: &CookieSection, same_site: Same) -> String {
-    let mut cookie = Cookie::build(("", ""))
-        .path(section.path.as_str())
-        .http_only(true)
-        .secure(section.secure)
-        .partitioned(section.partitioned)
-        .same_site(same_site)
-        .build();
-    if let Some(domain) = &section.domain {
-        cookie.set_domain(domain.as_str());
+/// The configuration has checked the path and the domain, and the attributes that need `Secure`.
+fn attributes(section: &CookieSection, same_site: &str) -> String {
+    let mut attributes = format!("; HttpOnly; SameSite={same_site}");
+    if section.partitioned {
+        attributes += "; Partitioned";
     }
-    cookie.to_string().trim_start_matches('=').to_owned()
+    if section.secure {
+        attributes += "; Secure";
+    }
+    attributes += &format!("; Path={}", section.path);
+    if let Some(domain) = &section.domain {
+        attributes += &format!("; Domain={domain}");
+    }
+    attributes
 }
 
 /// Returns a header value that logs do not show.

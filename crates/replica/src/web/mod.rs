@@ -13,6 +13,7 @@ mod layer;
 mod listener;
 mod long_poll;
 mod origin;
+mod refused_cookies;
 mod request;
 mod same_origin;
 mod serve;

@@ -17,7 +17,7 @@ use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts, reword};
 use super::layer::{Render, Settings};
-use super::origin::is_plain_http;
+use super::refused_cookies::CookieRefusal;
 use super::{event_stream, grpc};
 use crate::error::Error;
 use crate::limits::SLOW_REQUEST;
@@ -47,8 +47,7 @@ pub(super) struct RequestSession(Arc<Inner>);
 struct Inner {
     settings: Arc<Settings>,
     cookies: Cookies,
-    /// True if the response would send a `Secure` cookie over plain HTTP.
-    is_exposed: bool,
+    cookie_refusal: Option<CookieRefusal>,
     accept: Option<HeaderValue>,
     initiator: Initiator,
     is_method_safe: bool,
@@ -66,16 +65,16 @@ impl RequestSession {
     pub(super) fn new<B>(settings: &Arc<Settings>, request: &Request<B>) -> Self {
         let section = settings.replica.cookie();
         let headers = request.headers();
-        let (cookies, is_exposed) = match &settings.session_header {
-            Some(name) => (Cookies::of_header(headers, name, section), false),
-            None => (Cookies::of(headers), section.secure && is_plain_http(headers)),
+        let cookies = match &settings.session_header {
+            Some(name) => Cookies::of_header(headers, name, section),
+            None => Cookies::of(headers),
         };
         let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
-            is_exposed,
+            cookie_refusal: CookieRefusal::of(request, settings),
             accept: headers.get(ACCEPT).cloned(),
             initiator: Initiator::of(request),
             is_method_safe: request.method().is_safe(),
@@ -294,13 +293,11 @@ impl RequestSession {
                 former_writer.write(cookie, headers);
             }
         }
-        if self.0.is_exposed && !reply.cookies.is_empty() {
-            replica.shared.plain_http_warning.call_once(|| {
-                tracing::warn!(
-                    "a Secure cookie was sent over plain HTTP, and browsers will drop it: make the \
-                     reverse proxy send X-Forwarded-Proto: https, or set session.cookie.secure = false"
-                );
-            });
+        if let Some(refusal) = self.0.cookie_refusal
+            && refusal.affects(reply)
+            && replica.shared.cookie_warnings.lock().insert(refusal.warning())
+        {
+            tracing::warn!("{}", refusal.warning());
         }
     }
 

@@ -24,6 +24,7 @@ mod model;
 mod namespaces;
 mod nodes;
 mod persistence;
+mod refused_cookies;
 mod remember;
 mod replaced_ids;
 mod same_origin;

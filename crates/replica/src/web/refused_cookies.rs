@@ -1,0 +1,97 @@
+//! Finds out that a client will not keep the cookies of a response. Its user would be signed out
+//! without any error.
+
+use axum::extract::Request;
+use axum::http::HeaderName;
+use axum::http::header::UPGRADE_INSECURE_REQUESTS;
+
+use super::layer::Settings;
+use super::origin::{SEC_FETCH_SITE, host_of, is_plain_http, text};
+use crate::config::SameSite;
+use crate::session::request::{CookieKind, Reply};
+
+static SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
+static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+
+/// Why the client of a request does not keep cookies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CookieRefusal {
+    PlainHttp,
+    OtherDomain,
+    /// A script or a frame of another site has sent the request.
+    OtherSite,
+    /// The layer carries the session in a header, and reads no cookie.
+    SessionHeader,
+}
+
+impl CookieRefusal {
+    pub(super) fn of<B>(request: &Request<B>, settings: &Settings) -> Option<Self> {
+        let section = settings.replica.cookie();
+        if settings.session_header.is_some() {
+            Some(Self::SessionHeader)
+        } else if section.secure && is_plain_http(request.headers()) {
+            Some(Self::PlainHttp)
+        } else if section.domain.as_ref().is_some_and(|domain| is_outside(request, domain)) {
+            Some(Self::OtherDomain)
+        } else if section.same_site != SameSite::None && is_embedded_elsewhere(request) {
+            Some(Self::OtherSite)
+        } else {
+            None
+        }
+    }
+
+    /// True if the application would miss what the client drops of this reply.
+    pub(super) fn affects(self, reply: &Reply) -> bool {
+        match self {
+            Self::PlainHttp | Self::OtherDomain => !reply.cookies.is_empty(),
+            // Any site can embed a page that starts an anonymous session.
+            Self::OtherSite => reply.has_signed_in,
+            Self::SessionHeader => reply.cookies.iter().any(|cookie| {
+                matches!(cookie.kind, CookieKind::RefreshToken) && !cookie.value.is_empty()
+            }),
+        }
+    }
+
+    pub(super) const fn warning(self) -> &'static str {
+        match self {
+            Self::PlainHttp => {
+                "a Secure cookie was sent over plain HTTP, and browsers will drop it: make the \
+                 reverse proxy send X-Forwarded-Proto: https, or set session.cookie.secure = false"
+            }
+            Self::OtherDomain => {
+                "a cookie was sent to a host outside of its domain, and browsers will drop it: \
+                 correct session.cookie.domain, or make the reverse proxy pass Host on"
+            }
+            Self::OtherSite => {
+                "a script or a frame of another site has signed a user in, and browsers will drop \
+                 the cookie: serve both from one site, or set session.cookie.same_site = \"none\""
+            }
+            Self::SessionHeader => {
+                "SignIn::remember needs cookies, so a client with a session header will not stay \
+                 signed in: give that client a token from Replica::create_refresh_token"
+            }
+        }
+    }
+}
+
+/// True if a browser has asked a host that is neither `domain` nor one of its subdomains.
+fn is_outside<B>(request: &Request<B>, domain: &str) -> bool {
+    let headers = request.headers();
+    if !headers.contains_key(&SEC_FETCH_SITE) && !headers.contains_key(UPGRADE_INSECURE_REQUESTS) {
+        return false;
+    }
+    let Some(hosts) = text(headers, &FORWARDED_HOST).or_else(|| host_of(request)) else {
+        return false;
+    };
+    // Each proxy may append a host, and the first one may have a port.
+    let host = hosts.split([',', ':']).next().unwrap_or(hosts);
+    let mut labels = host.trim_end_matches('.').rsplit('.');
+    !domain.rsplit('.').all(|label| labels.next().is_some_and(|it| it.eq_ignore_ascii_case(label)))
+}
+
+/// True for a request of another site that loads no page into a tab.
+fn is_embedded_elsewhere<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    headers.get(&SEC_FETCH_SITE).is_some_and(|site| site == "cross-site")
+        && headers.get(&SEC_FETCH_DEST).is_some_and(|destination| destination != "document")
+}
