@@ -48,14 +48,14 @@ async fn health(replica: Data<Replica>) -> (String, StatusCode) {
 
 #[actix_web::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt().with_env_filter("info,openraft=off").init();
+    tracing_subscriber::fmt().with_env_filter("info").init();
     let mut args = std::env::args().skip(1);
     let replica = match args.next() {
         Some(file) => Replica::start(Config::load(file)?).await?,
         None => Replica::local().await?,
     };
     let data = Data::new(replica.clone());
-    let store = ReplicaStore::new(&replica);
+    let store = ReplicaStore::new(&replica).with_rolling_sessions();
     let server = HttpServer::new(move || {
         // Your application has its own key. All nodes need the same one.
         let sessions = SessionMiddleware::new(store.clone(), Key::from(&[7; 64]));

@@ -75,7 +75,8 @@ fn unavailable<E>(_: E) -> StatusCode {
 }
 
 pub(crate) fn app(replica: &Replica) -> Router {
-    let store = ReplicaStore::new(replica);
+    let store = ReplicaStore::new(replica).with_rolling_sessions();
+    // If you add `with_signed` or `with_private`, all nodes need the same key.
     let sessions = SessionManagerLayer::new(store.clone());
     Router::new()
         .route("/", get(home))
@@ -87,7 +88,7 @@ pub(crate) fn app(replica: &Replica) -> Router {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt().with_env_filter("info,openraft=off").init();
+    tracing_subscriber::fmt().with_env_filter("info").init();
     let mut args = std::env::args().skip(1);
     let replica = match args.next() {
         Some(file) => Replica::start(Config::load(file)?).await?,

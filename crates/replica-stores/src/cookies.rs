@@ -8,6 +8,9 @@
 //! Set-Cookie: id.fallback=NEW|OLD
 //! ```
 //!
+//! Where the library would remove a malformed cookie, `NEW` is empty: the browser has no session,
+//! and the library does not see that cookie again.
+//!
 //! With [`ReplicaStore::with_spare_cookies`], the same holds for the first requests of a browser's
 //! pages, with an empty `OLD`.
 //!
@@ -25,6 +28,10 @@ pub(crate) const DEFAULT_NAME: &str = "id";
 
 /// Both libraries encode their values, so none contains this.
 const SEPARATOR: char = '|';
+
+/// A longer value is no id of this store, even if it is encrypted and percent-encoded. A fallback
+/// that names such a value could exceed the 4096 bytes that browsers accept.
+const VALUE_BYTES_MAX: usize = 1_024;
 
 /// Who has sent a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,11 +91,11 @@ impl SessionCookies {
         let user_name = format!("{name}.user");
         let sent = find(name);
         let fallback = find(&fallback_name).and_then(|value| value.split_once(SEPARATOR));
-        let counting = fallback.filter(|(_, old)| sent.is_none_or(|sent| sent == *old));
-        let replaced_header = counting.map(|(new, _)| {
-            let others = cookies.iter().filter(|cookie| value_of(cookie, name).is_none());
-            others.fold(format!("{name}={new}"), |header, cookie| format!("{header}; {cookie}"))
+        let counting = fallback.filter(|(new, old)| match sent {
+            Some(sent) => sent == *old,
+            None => !new.is_empty(),
         });
+        let replaced_header = counting.map(|(new, _)| with_value(&cookies, name, new));
         Self {
             name,
             sender,
@@ -117,6 +124,24 @@ impl SessionCookies {
         if let Some(handle) = self.user.filter(|_| is_anonymous_start && self.may_be_withheld()) {
             // A node that does not answer is no reason to sign anybody out.
             self.has_withheld_user = Box::pin(store.is_signed_in(handle)).await.unwrap_or(true);
+        }
+    }
+
+    /// Warns if the library has used another cookie than this one. `headers` are the `Set-Cookie`
+    /// values of its response.
+    pub(crate) fn check_name<'h>(
+        &self,
+        store: &ReplicaStore,
+        headers: impl Iterator<Item = &'h [u8]>,
+        observed: &Observed,
+    ) {
+        let was_sent = self.sent.is_some() || self.replaced_header.is_some();
+        let mut headers = headers.peekable();
+        let reads_other = observed.has_looked_up && !observed.has_created && !was_sent;
+        let sets_other =
+            observed.has_created && headers.peek().is_some() && !self.are_among(headers);
+        if reads_other || sets_other {
+            store.warn_about_cookie_name(self.name);
         }
     }
 
@@ -157,8 +182,14 @@ impl SessionCookies {
         let first = (self.has_spare_cookies && may_get_user).then_some("");
         // The handler itself deletes the cookie of its session.
         let is_removal = new.is_empty() && !observed.is_stale();
-        let old = self.sent.as_deref().or(first).filter(|_| !is_removal);
+        let old = self.sent.as_deref().or(first);
+        let old = old.filter(|old| !is_removal && old.len() <= VALUE_BYTES_MAX);
         if let Some(old) = old.filter(|_| may_be_late && !observed.changes_id) {
+            let is_malformed = new.is_empty() && !old.is_empty() && !observed.has_looked_up;
+            if is_malformed {
+                let attributes = without(&without(attributes, "Max-Age"), "Expires");
+                return vec![format!("{fallback_name}={SEPARATOR}{old}{attributes}")];
+            }
             let fallback = format!("{fallback_name}={new}{SEPARATOR}{old}{attributes}");
             return Vec::from_iter(observed.has_written.then_some(fallback));
         }
@@ -187,6 +218,17 @@ impl SessionCookies {
             "; Path=/; Max-Age=0"
         }
     }
+}
+
+/// A `Cookie` header in which the cookie `name` has this value. An empty value leaves the cookie out.
+fn with_value(cookies: &[&str], name: &str, value: &str) -> String {
+    let own = format!("{name}={value}");
+    let mut kept = Vec::new();
+    if !value.is_empty() {
+        kept.push(own.as_str());
+    }
+    kept.extend(cookies.iter().filter(|cookie| value_of(cookie, name).is_none()));
+    kept.join("; ")
 }
 
 fn removal(name: &str, attributes: &str) -> String {

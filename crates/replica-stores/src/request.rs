@@ -23,6 +23,8 @@ tokio::task_local! {
 /// The calls of the library to the store, as far as a layer needs them.
 #[derive(Clone, Default)]
 pub(crate) struct Observed {
+    /// True if the library has found an id in the cookie, and has asked the store for its session.
+    pub(crate) has_looked_up: bool,
     /// The live session that the request has loaded.
     pub(crate) loaded: Option<SessionId>,
     /// The session that the request has deleted last.
@@ -35,6 +37,8 @@ pub(crate) struct Observed {
     pub(crate) changes_id: bool,
     /// True if the request has created or saved a session.
     pub(crate) has_written: bool,
+    /// True if the request has created a session.
+    pub(crate) has_created: bool,
     /// The user of the loaded session.
     pub(crate) loaded_user: Option<String>,
     /// The user of the record that the request has stored last.

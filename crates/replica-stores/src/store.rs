@@ -39,6 +39,8 @@ pub struct ReplicaStore {
     has_rolling_sessions: bool,
     /// True once the store has warned that a session ends before its expiry.
     has_reported_early_end: Arc<AtomicBool>,
+    /// True once the store has warned that its layer watches another cookie than the library.
+    has_reported_cookie_name: Arc<AtomicBool>,
     /// The latest sessions that this store has deleted and that had not ended before.
     deleted: Arc<Mutex<VecDeque<Deleted>>>,
     history: Arc<Mutex<SaveHistory>>,
@@ -69,6 +71,7 @@ impl ReplicaStore {
             has_strict_logins: false,
             has_rolling_sessions: false,
             has_reported_early_end: Arc::default(),
+            has_reported_cookie_name: Arc::default(),
             deleted: Arc::default(),
             history: Arc::default(),
             has_deleted: Arc::default(),
@@ -186,6 +189,7 @@ impl ReplicaStore {
         changes::mark_as_loaded(data, &id, &mut self.history.lock());
         observe(|request| {
             request.has_written = true;
+            request.has_created = true;
             request.changes_id |= user.is_some();
             request.signed_in = session.handle().filter(|_| user.is_some());
             let is_new = user != request.loaded_user && user != request.saved_user;
@@ -304,6 +308,7 @@ impl ReplicaStore {
         &self,
         id: SessionId,
     ) -> Result<Option<(Data, OffsetDateTime)>> {
+        observe(|request| request.has_looked_up = true);
         let session = self.replica.open(id.clone(), None).await?;
         let Some(expiry) = expiry_of(&session)? else {
             note_if_deleted_elsewhere(&session, &id);
@@ -419,6 +424,15 @@ impl ReplicaStore {
     pub(crate) fn is_cleared(&self, data: &Data) -> bool {
         changes::loaded_data(data)
             .is_none_or(|loaded| self.user_of(loaded).is_some() && self.user_of(data).is_none())
+    }
+
+    pub(crate) fn warn_about_cookie_name(&self, name: &str) {
+        if !self.has_reported_cookie_name.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the session cookie is not named {name:?}, so a late request can sign its user out: \
+                 pass the name to with_cookie_name of ReplicaStore::layer or ReplicaStore::middleware"
+            );
+        }
     }
 
     fn warn_about_unknown_users(&self) {

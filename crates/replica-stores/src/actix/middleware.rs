@@ -114,6 +114,8 @@ where
             cookies.look_for_withheld_user(&guard.store, &observed).await;
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes);
+            cookies.check_name(&guard.store, set, &observed);
+            let set = headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes);
             if let Some(rewritten) = cookies.rewrite(set, &observed) {
                 headers.remove(SET_COOKIE);
                 for value in rewritten.into_iter().flat_map(HeaderValue::try_from) {

@@ -474,6 +474,66 @@ async fn two_layers_with_one_cookie_log_the_cause() {
 }
 
 #[tokio::test]
+async fn a_layer_that_was_not_told_the_name_of_its_cookie_warns_once() {
+    let log = Log::default();
+    let _capturing = log.capture();
+    let node = Replica::local().await.unwrap();
+    for site in all_layered_sites(&node).await {
+        let mut jar = Jar::after(&site, "/set:cart=book").await;
+        for path in [LOGIN, "/get:user", "/fail", "/end", "/"] {
+            jar.get(&site, path).await;
+        }
+    }
+    assert_eq!(log.count("with_cookie_name"), 0);
+
+    for (told, warnings) in [("sid", 0), ("id", 1)] {
+        let store = default_store(&node);
+        let sessions = SessionManagerLayer::new(store.clone()).with_name("sid");
+        let app = Router::new()
+            .fallback(async |session: Session| session.insert("user", "ada").await.unwrap())
+            .layer(store.layer(sessions).with_cookie_name(told));
+        let mut browser = Browser::default();
+        for _ in 0..3 {
+            browser.get(&app, "/").await;
+            assert_eq!(log.count("with_cookie_name"), warnings);
+        }
+    }
+
+    let store = default_store(&node);
+    let middleware = store.middleware().with_cookie_name("sid");
+    let site = Site::actix(store.clone(), middleware, &Setup::new(Some(&store))).await;
+    Jar::after(&site, LOGIN).await.ok(&site, "/get:user").await;
+    assert_eq!(log.count("with_cookie_name"), 2);
+}
+
+/// tower-sessions warns of an attack in each request that shows it such a cookie.
+#[tokio::test]
+async fn a_malformed_cookie_reaches_the_library_only_once() {
+    let log = Log::default();
+    let _capturing = log.capture();
+    let store = default_store(&Replica::local().await.unwrap());
+    let site = Site::tower(store.clone(), &Setup::new(Some(&store)));
+    let mut jar = Jar([("id".to_owned(), "malformed".to_owned())].into());
+    for path in ["/", "/", "/set:cart=book", LOGIN] {
+        jar.ok(&site, path).await;
+        assert_eq!(log.count("malformed session id"), 1, "{path}");
+    }
+    assert_eq!(jar.ok(&site, "/get:user/get:cart").await, "adabook");
+    assert!(jar.0.keys().eq(["id"]), "{jar:?}");
+}
+
+/// As after a move from a store that keeps the whole session in its cookie.
+#[tokio::test]
+async fn a_long_cookie_of_another_store_leads_to_no_cookie_that_browsers_refuse() {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
+        let mut jar = Jar([("id".to_owned(), "x".repeat(4_080))].into());
+        jar.ok(&site, "/set:csrf=1").await;
+        assert!(jar.0.iter().all(|(name, value)| name.len() + value.len() <= 4_096));
+        assert_eq!(jar.ok(&site, "/get:csrf").await, "1");
+    }
+}
+
+#[tokio::test]
 async fn a_message_after_a_logout_is_in_a_new_session() {
     let [tower, _] = layered_sites().await;
     for logout in ["end", "delete"] {
