@@ -216,6 +216,10 @@ pub const EVICT_ABOVE_PERCENT: usize = 90;
 /// A sign-in ends the session that it replaces, so 5 % is enough.
 pub const RESERVED_ABOVE_PERCENT: usize = 95;
 
+/// Percentage of the memory limit up to which the Redis port may create leases (rule M1). Each leaves
+/// 24 bytes for a minute, so with the smallest limit there is room for 500 leases a second.
+pub const LEASES_UP_TO_PERCENT: usize = 105;
+
 /// Percentage of the memory limit above which a process that takes sessions over evicts those of
 /// signed-in users too (rule M2). By default its container has 200 %, and the process needs up to
 /// half as much again as its sessions.

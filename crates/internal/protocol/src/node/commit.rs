@@ -21,7 +21,7 @@ use crate::persistence::Unrestored;
 use crate::read::{PendingRead, covers};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
-use crate::users::sign_out_tombstone;
+use crate::users::{creates_lease, only_sets_expiry, sign_out_tombstone};
 
 impl Node {
     pub(super) fn start_commit(
@@ -146,13 +146,12 @@ impl Node {
     // counts as its write, the edits as a write of this node. A session without edits gets a stamp
     // of this node too, because the token must name a node that has the session.
     fn create(&mut self, requester: Requester, commit: &Commit, header: SessionHeader, now: Time) {
-        let left = self.memory.growth_left(
-            &self.store,
-            &self.cluster,
-            commit.key.slot(),
-            header.user.is_some(),
-            now,
-        );
+        let left = if creates_lease(commit) {
+            self.memory.room_for_leases(&self.store)
+        } else {
+            let is_sign_in = header.user.is_some();
+            self.memory.growth_left(&self.store, &self.cluster, commit.key.slot(), is_sign_in, now)
+        };
         if left == 0 {
             return self.answer(requester, CommitOutcome::Full);
         }
@@ -218,11 +217,13 @@ impl Node {
         let Some(session) = self.store.session(key) else {
             return;
         };
-        let limits = limits_for(
-            &self.options,
-            session,
-            self.memory.growth_left(&self.store, &self.cluster, key.slot(), false, now),
-        );
+        // Rule memory-pressure (M1): a key without its expiry would take its memory for good.
+        let left = if only_sets_expiry(commit) {
+            usize::MAX
+        } else {
+            self.memory.growth_left(&self.store, &self.cluster, key.slot(), false, now)
+        };
+        let limits = limits_for(&self.options, session, left);
         let delta = match session.make_delta(key, &commit.edits, context, stamp, &limits) {
             Err(error) => {
                 return self.answer(requester, refusal_of(&self.options, session, error, &limits));

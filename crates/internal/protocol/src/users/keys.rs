@@ -1,6 +1,6 @@
 //! Two registers with which sessions serve as the records of named keys.
 
-use session::reserved::{EXPIRES_AT, SOLE};
+use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
 use session::{Edit, Session, Time};
 
 use crate::message::Commit;
@@ -16,4 +16,19 @@ pub(crate) fn expires_at(session: &Session) -> Option<Time> {
 pub(crate) fn creates_sole_session(commit: &Commit) -> bool {
     let is_mark = |edit: &Edit| matches!(edit, Edit::SetRegister(name, _) if name.as_str() == SOLE);
     commit.lifecycle.header().is_some() && commit.edits.iter().any(is_mark)
+}
+
+/// True if the commit creates a lease: a sole record that the Redis port keeps for itself.
+pub(crate) fn creates_lease(commit: &Commit) -> bool {
+    let is_of_port = |edit: &Edit| {
+        matches!(edit, Edit::SetRegister(name, value)
+            if name.as_str() == NAMESPACE && value.bytes() == PORT_NAMESPACE.as_bytes())
+    };
+    creates_sole_session(commit) && commit.edits.iter().any(is_of_port)
+}
+
+/// True if the commit only writes the register [`EXPIRES_AT`], which holds one or two times.
+pub(crate) fn only_sets_expiry(commit: &Commit) -> bool {
+    matches!(&commit.edits[..], [Edit::SetRegister(name, times)]
+        if name.as_str() == EXPIRES_AT && times.bytes().len() <= 2 * size_of::<Time>())
 }

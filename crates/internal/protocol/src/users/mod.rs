@@ -7,7 +7,7 @@ mod list;
 mod refresh_token;
 mod sign_out;
 
-pub(crate) use keys::{creates_sole_session, expires_at};
+pub(crate) use keys::{creates_lease, creates_sole_session, expires_at, only_sets_expiry};
 pub(crate) use limit::UserLimits;
 pub(crate) use list::{count_sessions, list_sessions};
 pub(crate) use refresh_token::{
