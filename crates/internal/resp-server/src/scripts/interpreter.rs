@@ -1,6 +1,6 @@
 //! One Lua state, and the limits of the script that runs in it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
@@ -41,6 +41,9 @@ struct State {
     run_in_sandbox: Function,
     /// By digest. They count towards the memory of the state.
     compiled: BTreeMap<String, Function>,
+    /// The numbers of `math.random`. Lua's own generator is shared by all threads, and begins with the
+    /// same numbers on every node.
+    random: Rc<RefCell<fastrand::Rng>>,
 }
 
 /// What the running script has used.
@@ -101,13 +104,15 @@ impl State {
             lua.create_function(|_, text: LuaString| Ok(script_digest(&text.as_bytes())))?;
         let send_command = command_function(&lua, port.clone(), meter.clone())?;
         let check_pattern = pattern_function(&lua, meter.clone())?;
+        let random = Rc::new(RefCell::new(fastrand::Rng::with_seed(0)));
+        let next_random = random_function(&lua, random.clone())?;
         let sandbox = lua.load(SANDBOX).set_name("=sandbox");
-        let run_in_sandbox = sandbox.call((send_command, check_pattern, sha1hex))?;
+        let run_in_sandbox = sandbox.call((send_command, check_pattern, sha1hex, next_random))?;
         lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
         let meter = meter.clone();
         let triggers = HookTriggers::ON_CALLS.every_nth_instruction(INSTRUCTIONS_PER_CHECK);
         lua.set_global_hook(triggers, move |_, debug| meter.check(debug.event()))?;
-        Ok(Self { lua, run_in_sandbox, compiled: BTreeMap::new() })
+        Ok(Self { lua, run_in_sandbox, compiled: BTreeMap::new(), random })
     }
 
     /// Bytecode is refused: Lua does not verify it.
@@ -127,6 +132,8 @@ impl State {
                 function
             }
         };
+        // The seed of an earlier script must not make the numbers of this one predictable.
+        self.random.borrow_mut().seed(getrandom::u64().expect("the system provides random bytes"));
         let keys = values::strings(&self.lua, &script.keys)?;
         let arguments = values::strings(&self.lua, &script.arguments)?;
         let (has_returned, value): (bool, Value) =
@@ -197,10 +204,21 @@ fn command_function(lua: &Lua, port: Rc<Port>, meter: Rc<Meter>) -> mlua::Result
     })
 }
 
+/// Returns a number from 0 up to 1. With a seed, it begins the numbers anew first.
+fn random_function(lua: &Lua, random: Rc<RefCell<fastrand::Rng>>) -> mlua::Result<Function> {
+    lua.create_function(move |_, seed: Option<f64>| {
+        let mut random = random.borrow_mut();
+        if let Some(seed) = seed {
+            random.seed(seed.to_bits());
+        }
+        Ok(random.f64())
+    })
+}
+
 /// Stops the script if the search for a pattern in a string could take long.
 fn pattern_function(lua: &Lua, meter: Rc<Meter>) -> mlua::Result<Function> {
     lua.create_function(move |_, (string, pattern, is_plain): (LuaString, LuaString, bool)| {
-        if patterns::is_quick(&pattern.as_bytes(), string.as_bytes().len(), is_plain) {
+        if patterns::is_quick(&pattern.as_bytes(), &string.as_bytes(), is_plain) {
             Ok(())
         } else {
             Err(meter.stop(Limit::Pattern))

@@ -3,7 +3,7 @@
 -- A script sees only the names in `visible`, and its own copy of each library. So it reaches no file,
 -- process or network, loads no code, and leaves nothing behind for the next script.
 
-local send_command, check_pattern, sha1hex = ...
+local send_command, check_pattern, sha1hex, next_random = ...
 
 -- The limits of a script are checked between instructions and calls. The functions below could run
 -- for minutes within one call, so they get limits of their own.
@@ -32,7 +32,7 @@ end
 
 function string.gmatch(text, pattern)
   -- Here `^` is an ordinary character.
-  check_pattern(text, "." .. pattern)
+  check_pattern(text, (gsub(pattern, "^%^", "%%^")))
   return gmatch(text, pattern)
 end
 
@@ -91,6 +91,24 @@ local function checked_xpcall(work, handler)
   return pass_to_handler(handler, pcall(work))
 end
 
+function math.random(first, last)
+  if first == nil then
+    return next_random()
+  end
+  if last == nil then
+    first, last = 1, first
+  end
+  first, last = math.modf(first), (math.modf(last))
+  if first > last then
+    error("bad argument to 'random' (interval is empty)", 2)
+  end
+  return first + math.floor(next_random() * (last - first + 1))
+end
+
+function math.randomseed(seed)
+  next_random((math.modf(seed)))
+end
+
 string.dump = nil
 string.gfind = nil
 -- Its `__index` is the library that all scripts share.
@@ -127,7 +145,12 @@ function redis.status_reply(text)
   return { ok = text }
 end
 
+-- The first word of an error is its code. As in Redis, a single word gets the code ERR.
 function redis.error_reply(text)
+  text = gsub(text, "^%-", "")
+  if not find(text, " ", 1, true) then
+    text = "ERR " .. text
+  end
   return { err = text }
 end
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use mlua::{Lua, LuaString, Table, Value};
-use resp::{Reply, Request};
+use resp::{Reply, Request, Score};
 
 use super::{Limit, ScriptError};
 use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX};
@@ -107,11 +107,54 @@ fn convert_table(table: &Table, depth: usize, bytes: &mut usize) -> Result<Reply
         *bytes += LINE_BYTES_MAX;
         return Ok(Reply::StatusText(line(&text)));
     }
+    if let Some(reply) = convert_typed(table, depth, bytes)? {
+        return Ok(reply);
+    }
     let mut items = Vec::new();
     for item in table.sequence_values::<Value>() {
         items.push(convert(&item?, depth + 1, bytes)?);
     }
     Ok(Reply::Array(items))
+}
+
+/// The reply for a table that names a type of RESP3, such as `{double = 1.5}`. The port sends a big
+/// number and a verbatim string as plain strings.
+fn convert_typed(
+    table: &Table,
+    depth: usize,
+    bytes: &mut usize,
+) -> Result<Option<Reply>, ScriptError> {
+    let double: Value = table.raw_get("double")?;
+    if let Value::Integer(number) = double {
+        return Ok(Some(Reply::Score(Score(number as f64))));
+    }
+    if let Value::Number(number) = double {
+        return Ok(Some(Reply::Score(Score(number))));
+    }
+    if let digits @ Value::String(_) = table.raw_get("big_number")? {
+        return convert(&digits, depth, bytes).map(Some);
+    }
+    if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+        && let text @ Value::String(_) = verbatim.raw_get("string")?
+    {
+        return convert(&text, depth, bytes).map(Some);
+    }
+    if let Value::Table(map) = table.raw_get("map")? {
+        let mut pairs = Vec::new();
+        for pair in map.pairs::<Value, Value>() {
+            let (name, value) = pair?;
+            pairs.push((convert(&name, depth + 1, bytes)?, convert(&value, depth + 1, bytes)?));
+        }
+        return Ok(Some(Reply::Map(pairs)));
+    }
+    if let Value::Table(set) = table.raw_get("set")? {
+        let mut members = Vec::new();
+        for pair in set.pairs::<Value, Value>() {
+            members.push(convert(&pair?.0, depth + 1, bytes)?);
+        }
+        return Ok(Some(Reply::Set(members)));
+    }
+    Ok(None)
 }
 
 /// The text of a status or an error.
