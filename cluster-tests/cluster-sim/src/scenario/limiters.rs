@@ -70,21 +70,22 @@ impl Limiter {
     /// The number of this attempt. It passes if that is within the limit.
     async fn count(self, keys: &Keyspace, key: Key<'_>) -> Result<i64> {
         if self == Self::Increment {
-            return Ok(keys.increment(key, 1).await?);
+            return Ok(keys.for_clients().add_integer(key, None, 1).await?);
         }
         // In `primary-backup`, twenty writes in a row take about `resp.wait_max`. The last scripts may
         // get `LOADING`, after which a client sends them again.
-        let mut turn = match keys.take_turn(key).await {
-            Err(KeyspaceError::NotReady) => keys.take_turn(key).await?,
-            turn => turn?,
+        let turns = match keys.take_turns(&[key]).await {
+            Err(KeyspaceError::NotReady) => keys.take_turns(&[key]).await?,
+            turns => turns?,
         };
-        let keys = keys.with_stopped_clock();
-        ensure!(turn.keep().await, "the turn is lost");
+        let mut script = keys.begin_script(turns);
+        let keys = script.keys().clone();
+        ensure!(script.keep_turns().await, "the turn is lost");
         let count;
         if self == Self::AddInScript {
             count = keys.add_integer(key, None, 1).await?;
             if count == 1 {
-                ensure!(turn.keep().await, "the turn is lost");
+                ensure!(script.keep_turns().await, "the turn is lost");
                 keys.expire(key, WINDOW, ExpireIf::default()).await?;
             }
         } else {
@@ -93,11 +94,11 @@ impl Limiter {
             used.push(0);
             count = i64::try_from(used.len())?;
             if count <= LIMIT {
-                ensure!(turn.keep().await, "the turn is lost");
+                ensure!(script.keep_turns().await, "the turn is lost");
                 keys.set(key, &used, WINDOW, Condition::Always).await?;
             }
         }
-        turn.finish();
+        script.finish().await?;
         Ok(count)
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! A node makes one addition to a key at a time, and waits for all owners. So the sum that it
 //! answers lacks at most one addition of each other node. That would let more attempts pass than a
-//! limit for logins allows, so the first additions to a counter also take the turn of its key.
+//! limit for logins allows, so additions to a counter near zero also take the turn of its key.
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
-use crate::limits::{ADDITION_LOCKS, COUNT_POLL_INTERVAL, COUNT_TURN_WAIT_MAX, EXACT_COUNT_MAX};
+use crate::limits::{ADDITION_LOCKS, EXACT_ADDITIONS_MAX};
 use crate::number::Number;
 use crate::reading::Needs;
 use crate::record::{VALUE, field_register, read_field, write_field};
@@ -29,6 +30,12 @@ impl Amount {
         }
     }
 
+    /// True if fewer than [`EXACT_ADDITIONS_MAX`] such amounts lie between a value and zero.
+    fn is_near_zero(self, value: Option<&[u8]>) -> bool {
+        let Some(held) = Number::parse(value.unwrap_or(b"0")) else { return false };
+        held.is_within(EXACT_ADDITIONS_MAX, self.number())
+    }
+
     fn added_to(self, value: Option<&[u8]>) -> Result<Number> {
         let value = value.unwrap_or(b"0");
         let sum = match self {
@@ -45,43 +52,6 @@ impl Amount {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// Like [`add_integer`](Self::add_integer) for a string, but no two nodes answer the same small
-    /// count. A script must not call it, because the script may have the turn of the key.
-    pub async fn increment(&self, key: Key<'_>, amount: i64) -> Result<i64> {
-        let began = Instant::now();
-        let wait_max = self.0.settings.wait_max;
-        let mut turn = None;
-        if amount > 0 && self.is_small_count(key).await? {
-            let until = began + COUNT_TURN_WAIT_MAX.min(wait_max / 2);
-            tokio::select! {
-                biased;
-                taken = self.try_turn(key, until) => turn = taken,
-                () = self.wait_for_large_count(key) => {}
-            }
-        }
-        let sum = self.add_amount(key, None, Amount::Integer(amount), began + wait_max).await;
-        if let Some(turn) = turn {
-            turn.finish();
-        }
-        sum?.to_integer().ok_or(KeyspaceError::Overflow)
-    }
-
-    /// In a burst on a new counter, all additions find it small, and only the first need the turn.
-    async fn wait_for_large_count(&self, key: Key<'_>) {
-        loop {
-            sleep(COUNT_POLL_INTERVAL).await;
-            if self.is_small_count(key).await == Ok(false) {
-                return;
-            }
-        }
-    }
-
-    async fn is_small_count(&self, key: Key<'_>) -> Result<bool> {
-        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
-        let count = Number::parse_integer(entry.string()?.unwrap_or(b"0"));
-        Ok(count.and_then(Number::to_integer).is_some_and(|it| (0..EXACT_COUNT_MAX).contains(&it)))
-    }
-
     /// Adds to a string, or to the `field` of a hash, and returns the sum. What does not exist
     /// counts as 0. Only [`KeyspaceError::Uncertain`] leaves open whether the amount was added.
     pub async fn add_integer(
@@ -90,8 +60,7 @@ impl<H: Host> Keyspace<H> {
         field: Option<&[u8]>,
         amount: i64,
     ) -> Result<i64> {
-        let until = Instant::now() + self.0.settings.wait_max;
-        let sum = self.add_amount(key, field, Amount::Integer(amount), until).await?;
+        let sum = self.add_in_turn(key, field, Amount::Integer(amount)).await?;
         sum.to_integer().ok_or(KeyspaceError::Overflow)
     }
 
@@ -103,8 +72,26 @@ impl<H: Host> Keyspace<H> {
         amount: &[u8],
     ) -> Result<Vec<u8>> {
         let amount = Amount::Decimal(Number::parse(amount).ok_or(KeyspaceError::NotAFloat)?);
+        Ok(self.add_in_turn(key, field, amount).await?.to_string().into_bytes())
+    }
+
+    /// In a burst on a new counter, all additions find it near zero, and only the first need the turn.
+    async fn add_in_turn(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: Amount,
+    ) -> Result<Number> {
         let until = Instant::now() + self.0.settings.wait_max;
-        Ok(self.add_amount(key, field, amount, until).await?.to_string().into_bytes())
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        while claim.is_pending() {
+            let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+            if !amount.is_near_zero(value_of(&entry, field)?.as_deref()) {
+                break;
+            }
+            claim.wait().await?;
+        }
+        self.add_amount(key, field, amount, until).await
     }
 
     async fn add_amount(
@@ -202,12 +189,17 @@ mod tests {
         let host = TestHost::new();
         let [here, there] = [host.keyspace(), host.keyspace()];
         let key = Key { database: 0, name: b"attempts" };
-        let _turn = there.take_turn(key).await.unwrap();
-        here.add_integer(key, None, EXACT_COUNT_MAX - 1).await.unwrap();
-        let mut last_small = pin!(here.increment(key, 1));
-        assert_eq!(last_small.as_mut().now_or_never(), None);
-        assert_eq!(last_small.await, Ok(EXACT_COUNT_MAX));
-        assert_eq!(here.increment(key, 1).now_or_never(), Some(Ok(EXACT_COUNT_MAX + 1)));
+        let _turns = there.take_turns(&[key]).await.unwrap();
+        let client = here.for_clients();
+        for (field, step) in [(None, 1), (None, -1), (None, 50), (Some(&b"field"[..]), 1)] {
+            here.add_integer(key, field, 19 * step).await.unwrap();
+            assert_eq!(client.add_integer(key, field, step).now_or_never(), None);
+            here.add_integer(key, field, step).await.unwrap();
+            tokio::task::yield_now().await;
+            assert_eq!(client.add_integer(key, field, step).now_or_never(), Some(Ok(21 * step)));
+            here.delete(key).await.unwrap();
+        }
+        assert_eq!(client.add_integer(key, None, 1).await, Ok(1));
     }
 
     #[tokio::test]

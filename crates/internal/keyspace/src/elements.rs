@@ -61,7 +61,8 @@ impl<H: Host> Keyspace<H> {
             return Ok(false);
         }
         for content in parts {
-            let new = NewRecord { key, role: Role::Data(kind), expiry: entry.expiry(), content };
+            let expiry = self.expiry_to_keep(key, entry);
+            let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             Box::pin(self.create(new)).await?;
         }
         Ok(true)

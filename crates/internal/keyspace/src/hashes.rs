@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use session::{AttributeKind, AttributeName, AttributeValue, Edit};
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::record::{field_register, read_field, write_field};
@@ -123,11 +124,27 @@ impl<H: Host> Keyspace<H> {
 
     /// Removes fields, and returns how many existed.
     pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
-        let entry = self.entry_to_change(key).await?;
-        let mut left = entry.registers()?;
-        let names = fields.iter().map(|field| field_register(field));
-        let removed: BTreeSet<AttributeName> =
-            names.filter(|it| left.remove(it).is_some()).collect();
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let mut left = entry.registers()?;
+            let names = fields.iter().map(|field| field_register(field));
+            let removed: BTreeSet<AttributeName> =
+                names.filter(|it| left.remove(it).is_some()).collect();
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            self.remove_fields(&entry, &removed).await?;
+            let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
+            if entry.exists() && !has_field {
+                self.announce("del", key);
+            }
+            return Ok(removed.len());
+        }
+    }
+
+    async fn remove_fields(&self, entry: &Entry, removed: &BTreeSet<AttributeName>) -> Result<()> {
         for record in &entry.live {
             let has = |name: &&AttributeName| {
                 record.session.content(name).kind() != AttributeKind::Absent
@@ -140,10 +157,6 @@ impl<H: Host> Keyspace<H> {
                 self.edit(record, edits).await?;
             }
         }
-        if entry.exists() && !left.iter().any(|(name, content)| read_field(name, content).is_some())
-        {
-            self.announce("del", key);
-        }
-        Ok(removed.len())
+        Ok(())
     }
 }

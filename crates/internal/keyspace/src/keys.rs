@@ -1,7 +1,8 @@
 //! Commands for keys of any kind: expiry, deletion and renaming.
 
-use session::{Edit, EndReason, SessionKey, VersionVector};
+use session::{Edit, EndReason, SessionKey, Time, VersionVector};
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
 use crate::record::{self, NEVER, Role, VALUE};
@@ -21,7 +22,7 @@ impl<H: Host> Keyspace<H> {
         let entry = self.entry(key).await?;
         Ok(match entry.leading() {
             None => Ttl::Absent,
-            Some(record) if record.expiry() == NEVER => Ttl::Never,
+            Some(_) if self.expiry_of(key, &entry) == NEVER => Ttl::Never,
             Some(record) => {
                 // The sweep prolongs a record that would end earlier.
                 let end = record.expiry();
@@ -33,18 +34,26 @@ impl<H: Host> Keyspace<H> {
 
     /// Deletes a key; false if it does not exist.
     pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
-        let entry = self.entry_to_change(key).await?;
-        self.remove(key, &entry).await?;
-        Ok(entry.exists())
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            if entry.exists() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            self.remove(key, &entry).await?;
+            return Ok(entry.exists());
+        }
     }
 
     /// Changes the expiry of a key; false if it does not exist, a condition does not hold, or it is
     /// to lose an expiry that it does not have.
     pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_change(key).await?;
-            let before = entry.expiry();
+            let before = self.expiry_of(key, &entry);
             let after = expiry.resolve(before, entry.now, self.host());
             let is_refused = (only.nx && before != NEVER)
                 || ((only.xx || after == NEVER) && before == NEVER)
@@ -52,6 +61,12 @@ impl<H: Host> Keyspace<H> {
                 || (only.lt && after >= before);
             if !entry.exists() || is_refused {
                 return Ok(false);
+            }
+            let excludes_rivals =
+                only.nx || only.gt || only.lt || after == NEVER || after <= entry.now;
+            if excludes_rivals && claim.is_pending() {
+                claim.wait().await?;
+                continue;
             }
             if self.write_expiry(key, &entry, expiry).await? {
                 return Ok(true);
@@ -65,6 +80,7 @@ impl<H: Host> Keyspace<H> {
     // Rule login-rotates-id (D2).
     pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
         let target = Key { name: target, ..key };
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
         let mut restarts = Restarts::new();
         loop {
             let source = self.entry_to_change(key).await?;
@@ -72,12 +88,20 @@ impl<H: Host> Keyspace<H> {
             if target.name == key.name {
                 return Ok(condition != Condition::IfAbsent);
             }
+            if claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
             let replaced = self.entry_to_write(target).await?;
             if !condition.holds(&replaced) {
                 return Ok(false);
             }
             let role = Role::Data(kind);
-            let expiry = source.expiry();
+            let mut expiry = source.expiry();
+            // A key without an expiry must not get a provisional one by its new name.
+            if expiry != NEVER {
+                expiry = self.expiry_to_store(target, &replaced, self.expiry_of(key, &source));
+            }
             let parts = copy(&source, kind)?.into_iter();
             let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
             let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
@@ -125,10 +149,20 @@ impl<H: Host> Keyspace<H> {
         entry: &Entry,
         expiry: Expiry,
     ) -> Result<bool> {
-        let expiry = expiry.resolve(entry.expiry(), entry.now, self.host());
+        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if expiry <= entry.now {
             return self.remove(key, entry).await.map(|()| true);
         }
+        let stored = self.expiry_to_store(key, entry, expiry);
+        let is_written = self.write_expiry_time(entry, stored).await?;
+        if is_written && expiry != NEVER {
+            self.forget_provisional(key);
+        }
+        Ok(is_written)
+    }
+
+    /// Stores this expiry in all records of a key. False if one has ended.
+    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<bool> {
         for record in &entry.live {
             if let Some(edit) = record.write_expiry(expiry, entry.now)
                 && !self.edit(record, vec![edit]).await?

@@ -135,7 +135,7 @@ impl LargeSet {
         let summaries = &mut self.summaries;
         let mut at = 0;
         for (key, session) in records {
-            while at < summaries.len() && summaries[at].key != key && summaries[at].key < key {
+            while at < summaries.len() && summaries[at].key < key {
                 summaries.remove(at);
             }
             if at == summaries.len() || summaries[at].key != key {

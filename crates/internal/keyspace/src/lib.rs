@@ -11,7 +11,9 @@
 //! ```text
 //! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
 //!            migration and inspection serve a move from a Redis, and operators
-//!            turns lets the scripts of one key run one at a time
+//! atomicity  turns lets the scripts, transactions and deciding commands of one key run one at a time
+//!            claims takes a turn for one command, batches for a script or a transaction
+//!            provisional keeps their keys from staying without an expiry
 //! records    reading and writing find and change them; sweep and upgrade replace them
 //!            large_sets finds the few that matter among hundreds
 //!            eviction tells the node which of them are read
@@ -21,6 +23,8 @@
 //! ```
 
 mod additions;
+mod batches;
+mod claims;
 mod elements;
 mod entry;
 mod events;
@@ -34,6 +38,7 @@ mod limits;
 mod locks;
 mod migration;
 mod number;
+mod provisional;
 mod reading;
 mod record;
 mod sets;
@@ -54,21 +59,27 @@ use std::sync::{Arc, Weak};
 use session::Time;
 use tokio::sync::Mutex;
 
+pub use self::batches::{Batch, Turns};
 pub use self::events::Message;
 pub use self::host::{Host, NewSession, Settings};
 pub use self::inspection::{KeyCount, RecordSummary};
-pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX};
+pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
 pub use self::locks::{Life, SharedLock};
 pub use self::sorted_sets::{ScoreCounts, ScoreIf};
-pub use self::turns::Turn;
 
 /// The keys of all databases. Clones share them, and keep the node running.
 #[derive(Clone)]
-pub struct Keyspace<H: Host>(
-    Arc<Inner<H>>,
-    /// The time at which the clock of this handle has stopped.
-    Option<Time>,
-);
+pub struct Keyspace<H: Host>(Arc<Inner<H>>, Scope);
+
+/// How the commands of one handle run.
+#[derive(Clone, Default)]
+struct Scope {
+    /// The time at which the clock of a [`Batch`] has stopped.
+    now: Option<Time>,
+    turns: turns::TurnMode,
+    /// Only the handle of a [`Batch`] has it.
+    provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,
+}
 
 /// A handle that keeps neither the keyspace nor its node running.
 pub struct WeakKeyspace<H: Host>(Weak<Inner<H>>);
@@ -90,7 +101,7 @@ struct Inner<H: Host> {
 type NameFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 /// A name in a database. `Debug` hides the name, which may contain a session id.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key<'a> {
     /// Below [`DATABASES`].
     pub database: u8,
@@ -270,14 +281,7 @@ impl<H: Host> Keyspace<H> {
         });
         host.register(WeakKeyspace(Arc::downgrade(&inner)));
         tokio::spawn(sweep::run(WeakKeyspace(Arc::downgrade(&inner))));
-        Ok(Self(inner, None))
-    }
-
-    /// A handle for which it is always now, so that no key expires between two commands of a script.
-    /// Otherwise `INCR` after `EXISTS` could create a counter that never expires.
-    #[must_use]
-    pub fn with_stopped_clock(&self) -> Self {
-        Self(self.0.clone(), Some(self.now()))
+        Ok(Self(inner, Scope::default()))
     }
 
     /// The counts of this node.
@@ -292,12 +296,17 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
+    /// A handle whose commands take no turns and belong to no batch.
+    fn plain(&self) -> Self {
+        Self(self.0.clone(), Scope::default())
+    }
+
     fn host(&self) -> &H {
         &self.0.host
     }
 
     fn now(&self) -> Time {
-        self.1.unwrap_or_else(|| self.host().cluster_time())
+        self.1.now.unwrap_or_else(|| self.host().cluster_time())
     }
 }
 
@@ -305,7 +314,7 @@ impl<H: Host> WeakKeyspace<H> {
     /// The keyspace, unless its last clone was dropped.
     #[must_use]
     pub fn upgrade(&self) -> Option<Keyspace<H>> {
-        Some(Keyspace(self.0.upgrade()?, None))
+        Some(Keyspace(self.0.upgrade()?, Scope::default()))
     }
 }
 

@@ -111,16 +111,20 @@ pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);
 /// Longest pause between two looks at a lease that another node has.
 pub(crate) const LEASE_POLL_MAX: Duration = Duration::from_millis(8);
 
-/// `INCR` takes the turn of a counter below this value. Limits for logins are no higher, and a busy
-/// counter soon exceeds it and then needs no lease.
-pub(crate) const EXACT_COUNT_MAX: i64 = 20;
+/// Keys of one script or transaction whose turns it takes. Each costs up to three round trips, and
+/// with 100 ms all must fit into the default of `resp.wait_max`. Locks and limiters have at most five.
+pub const TURNS_MAX: usize = 8;
 
-/// `INCR` waits this long for that turn, and then adds without it. The wait is a part of
-/// `resp.wait_max`.
-pub(crate) const COUNT_TURN_WAIT_MAX: Duration = Duration::from_secs(1);
+/// An addition takes the turn of a counter that is less than this many times its amount away from
+/// zero. Limits for logins are no higher, and a busy counter soon exceeds it and then needs no lease.
+pub(crate) const EXACT_ADDITIONS_MAX: u128 = 20;
 
-/// How often it looks meanwhile whether the counter has grown too large to need the turn.
-pub(crate) const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A deletion or an addition waits this long for its turn, and then goes on without it. The wait is
+/// a part of `resp.wait_max`.
+pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How often a command that waits for its turn looks whether it still needs the turn.
+pub(crate) const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Slots that a scan reads at once.
 pub(crate) const SCAN_SLOTS_MAX: u16 = 64;

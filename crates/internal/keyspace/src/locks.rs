@@ -261,7 +261,8 @@ mod tests {
         let keys = host.keyspace();
         let key = Key { database: 0, name: b"lock" };
         keys.set(key, b"ada", after(10), Condition::IfAbsent).await.unwrap();
-        let script = keys.with_stopped_clock();
+        let batch = keys.begin_script(keys.take_turns(&[key]).await.unwrap());
+        let script = batch.keys();
         let (_, life) = script.get_with_life(key).await.unwrap().unwrap();
         host.advance_clock(std::time::Duration::from_millis(10));
         assert_eq!(script.kind(key).await, Ok(Some(Kind::String)));

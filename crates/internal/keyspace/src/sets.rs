@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::reading::Needs;
 use crate::writing::Restarts;
@@ -27,6 +28,7 @@ impl<H: Host> Keyspace<H> {
     /// Adds members, and returns how many are new.
     pub async fn add_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let added: BTreeSet<&[u8]> = members.iter().copied().collect();
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
         let mut restarts = Restarts::new();
         loop {
             let entry = match self.part_with_members(key, &added) {
@@ -34,6 +36,10 @@ impl<H: Host> Keyspace<H> {
                 None => self.entry_to_write(key).await?,
             };
             let new = added.len() - count_held(&entry, &added)?;
+            if new > 0 && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
             // A member that only an old record has is added again, so that it stays.
             let mut missing = added.clone();
             for fresh in entry.live.iter().filter(|it| it.is_fresh(entry.now)) {
@@ -53,13 +59,20 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let removed: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let entry = match self.part_with_members(key, &removed) {
-            Some(part) => part,
-            None => self.entry_to_change(key).await?,
-        };
-        let count = count_held(&entry, &removed)?;
-        self.remove_elements(key, &entry, |member| removed.contains(member)).await?;
-        Ok(count)
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = match self.part_with_members(key, &removed) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let count = count_held(&entry, &removed)?;
+            if count > 0 && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            self.remove_elements(key, &entry, |member| removed.contains(member)).await?;
+            return Ok(count);
+        }
     }
 }
 

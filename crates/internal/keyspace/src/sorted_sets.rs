@@ -9,6 +9,7 @@ use std::ops::{Bound, RangeBounds};
 use protocol::limits::EDITS_MAX;
 use session::Edit;
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::reading::Needs;
 use crate::record::{self, MEMBERS};
@@ -89,6 +90,9 @@ impl<H: Host> Keyspace<H> {
         only: ScoreIf,
     ) -> Result<ScoreCounts> {
         let named: BTreeSet<&[u8]> = scores.iter().map(|(member, _)| *member).collect();
+        // Stores add each session to one sorted set, and must not wait for each other there.
+        let excludes_rivals = only.member == Condition::IfAbsent || only.order.is_some();
+        let mut claim = self.claim(key, WithoutTurn::Fail);
         let mut restarts = Restarts::new();
         loop {
             let entry = match self.part_with_members(key, &named) {
@@ -107,6 +111,10 @@ impl<H: Host> Keyspace<H> {
                     counts.changed += usize::from(before.is_some());
                 }
             }
+            if excludes_rivals && !written.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
             if entry.is_sealed || self.write_scores(key, &entry, written).await? {
                 return Ok(counts);
             }
@@ -117,12 +125,19 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_scores(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let named: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let entry = match self.part_with_members(key, &named) {
-            Some(part) => part,
-            None => self.entry_to_change(key).await?,
-        };
-        let removed = scores_of(&entry, |member| named.contains(member))?;
-        self.remove_scored(key, &entry, &removed).await
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = match self.part_with_members(key, &named) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let removed = scores_of(&entry, |member| named.contains(member))?;
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            return self.remove_scored(key, &entry, &removed).await;
+        }
     }
 
     /// Removes the members for whose score `is_removed` is true, and returns their number. It reads
@@ -145,12 +160,19 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<usize> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let entry = match self.part_with_scores(key, range) {
-            Some(part) => part,
-            None => self.entry_to_change(key).await?,
-        };
-        let removed = scores_in_range(&entry, range)?;
-        self.remove_scored(key, &entry, &removed).await
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = match self.part_with_scores(key, range) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let removed = scores_in_range(&entry, range)?;
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            return self.remove_scored(key, &entry, &removed).await;
+        }
     }
 
     async fn remove_scored(

@@ -3,11 +3,12 @@
 use protocol::Commit;
 use session::{Edit, EndReason, Session, SessionKey, Time};
 
+use crate::claims::WithoutTurn;
 use crate::entry::Entry;
-use crate::record::{self, PREDECESSOR, Record, Role, VALUE};
+use crate::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
 use crate::tally::{self, Tallies};
 use crate::writing::{NewRecord, Restarts, editing};
-use crate::{Condition, Expiry, Host, Key, Keyspace, Kind, Result, SetOutcome};
+use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
 
@@ -68,6 +69,7 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<bool> {
         if condition != Condition::IfAbsent
+            && self.1.provisional.is_none()
             && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
             && self.commit_edits(commit).await?
@@ -118,11 +120,17 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<SetOutcome> {
+        let mut claim = self.claim(key, WithoutTurn::Fail);
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_change(key).await?;
             let previous = entry.string()?.map(<[u8]>::to_vec);
             let is_written = condition.holds(&entry);
+            // The creation of a key that must be absent is exclusive by itself.
+            if is_written && condition != Condition::IfAbsent && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
             if !is_written || self.replace(key, &entry, value, expiry, condition).await? {
                 return Ok(SetOutcome { is_written, previous });
             }
@@ -132,6 +140,10 @@ impl<H: Host> Keyspace<H> {
 
     /// Returns a string, and changes its expiry.
     pub async fn get_and_expire(&self, key: Key<'_>, expiry: Expiry) -> Result<Option<Vec<u8>>> {
+        let now = self.now();
+        if expiry.resolve(NEVER, now, self.host()) <= now {
+            return Box::pin(self.get_and_delete(key)).await;
+        }
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_change(key).await?;
@@ -143,12 +155,24 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Returns a string, and deletes it.
+    /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
+    /// with [`KeyspaceError::Unavailable`]: a one-time code must not reach two clients.
     pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        let entry = self.entry_to_change(key).await?;
-        let value = entry.string()?.map(<[u8]>::to_vec);
-        self.remove(key, &entry).await?;
-        Ok(value)
+        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut lacks_turn = false;
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let value = entry.string()?.map(<[u8]>::to_vec);
+            if value.is_some() && claim.is_pending() {
+                lacks_turn = claim.wait().await.is_err();
+                continue;
+            }
+            self.remove(key, &entry).await?;
+            if lacks_turn && value.is_some() {
+                return Err(KeyspaceError::Unavailable);
+            }
+            return Ok(value);
+        }
     }
 
     /// Deletes a key if it holds this string.
@@ -161,12 +185,18 @@ impl<H: Host> Keyspace<H> {
         Ok(is_equal)
     }
 
-    /// Appends to a string and returns its new length. Of concurrent appends, one may be lost.
+    /// Appends to a string and returns its new length.
     pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
+        let mut claim = self.claim(key, WithoutTurn::Fail);
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_to_write(key).await?;
             let whole = [entry.string()?.unwrap_or_default(), value].concat();
+            // Spring Session appends nothing, to create a key.
+            if !value.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
             let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
             let is_unchanged = value.is_empty() && entry.exists();
             if is_unchanged || self.replace(key, &entry, &whole, Expiry::Keep, condition).await? {
@@ -193,13 +223,14 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<bool> {
         self.check_bytes(value.len())?;
-        let expiry = expiry.resolve(entry.expiry(), entry.now, self.host());
+        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if entry.is_sealed {
             return Ok(true);
         }
         if expiry <= entry.now {
             return Box::pin(self.remove(key, entry)).await.map(|()| true);
         }
+        let expiry = self.expiry_to_store(key, entry, expiry);
         // All writers keep the newest record, so that two of them never end each other's. Only an
         // edit fails if the key was just deleted (rule D4).
         let newest = entry.live.first().filter(|it| it.role == STRING);

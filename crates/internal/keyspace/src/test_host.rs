@@ -41,7 +41,7 @@ impl TestHost {
         Self::with_memory(bytes_max, true)
     }
 
-    fn with_memory(bytes_max: usize, evicts_keys: bool) -> Self {
+    pub(crate) fn with_memory(bytes_max: usize, evicts_keys: bool) -> Self {
         let now = Time(1_800_000_000_000);
         let name = MemberName("a".into());
         let incarnation = Incarnation::of_start(now, 0);

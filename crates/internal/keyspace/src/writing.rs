@@ -214,12 +214,13 @@ impl<H: Host> Keyspace<H> {
         record: Option<&Record>,
         mut content: Vec<Edit>,
     ) -> Result<bool> {
+        let expiry = self.expiry_to_keep(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
-            let new = NewRecord { key, role: Role::Data(kind), expiry: entry.expiry(), content };
+            let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             return self.create(new).await.map(|()| true);
         };
-        if record.expiry() != entry.expiry() {
-            content.extend(record.write_expiry(entry.expiry(), entry.now));
+        if record.expiry() != expiry {
+            content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).
         let limits = self.0.settings.session_limits.for_records();

@@ -19,6 +19,7 @@ use crate::pipeline::{Job, Pipeline};
 use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
+use crate::transactions::{self, Part};
 use crate::{execute, info};
 
 /// A request that was read, and has not begun.
@@ -28,6 +29,8 @@ struct Waiting {
     request: Option<Request>,
     /// The memory that it takes.
     size: usize,
+    /// Its part in a transaction that needs turns or plans expiries.
+    part: Option<Part>,
 }
 
 /// The commands after `MULTI`.
@@ -131,7 +134,7 @@ impl Client {
         if let Some(name) = command.as_ref().err().and_then(CommandError::missing_command) {
             self.shared.metrics.count_unknown_command(name);
         }
-        let waiting = Waiting { command, request: original, size };
+        let waiting = Waiting { command, request: original, size, part: None };
         if let Some(transaction) = &mut self.transaction
             && !controls_transaction(&waiting.command)
         {
@@ -217,7 +220,7 @@ impl Client {
         }
     }
 
-    fn begin(&mut self, Waiting { command, request, size }: Waiting) {
+    fn begin(&mut self, Waiting { command, request, size, part }: Waiting) {
         let Self { database, protocol, .. } = *self;
         if let Ok(command) = &command
             && let Some(refusal) = self.prohibition(command)
@@ -229,15 +232,28 @@ impl Client {
         });
         let mut further_names = Vec::new();
         let (name, work) = match command {
-            Ok(Command::Key(name, KeyCommand::Get)) if self.answer_locally(&name) => return,
+            Ok(Command::Key(name, KeyCommand::Get))
+                if part.is_none() && self.answer_locally(&name) =>
+            {
+                return;
+            }
             Ok(Command::Key(name, command)) => {
-                let work = execute::for_key(self.shared.clone(), database, name.clone(), command);
+                let shared = self.shared.clone();
+                let work = match part {
+                    Some(part) => part.run(shared, database, Command::Key(name.clone(), command)),
+                    None => execute::for_key(shared, database, name.clone(), command),
+                };
                 (Some((database, name)), work)
             }
             Ok(Command::Keyspace(command)) => {
                 let distinct = BTreeSet::from_iter(pipelined_keys(&command));
                 further_names.extend(distinct.into_iter().map(|name| (database, name.clone())));
-                (further_names.pop(), execute::for_keyspace(self.shared.clone(), database, command))
+                let shared = self.shared.clone();
+                let work = match part {
+                    Some(part) => part.run(shared, database, Command::Keyspace(command)),
+                    None => execute::for_keyspace(shared, database, command),
+                };
+                (further_names.pop(), work)
             }
             Ok(Command::Connection(command)) => {
                 return match self.run(command, size) {
@@ -380,10 +396,15 @@ impl Client {
 
     /// The queued commands run like a pipeline, and their replies are the elements of an array.
     fn exec(&mut self) -> Result<(), Refusal> {
-        let Transaction { commands, size, is_aborted } =
+        let Transaction { mut commands, size, is_aborted } =
             self.transaction.take().ok_or(Refusal::WithoutMulti("EXEC"))?;
         if is_aborted {
             return Err(Refusal::AbortedTransaction);
+        }
+        let valid: Vec<_> = commands.iter().map(|waiting| waiting.command.as_ref().ok()).collect();
+        let parts = transactions::plan(self.database, &valid);
+        for (waiting, part) in commands.iter_mut().zip(parts) {
+            waiting.part = Some(part);
         }
         self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
         debug_assert!(self.waiting.is_empty());

@@ -35,21 +35,25 @@ pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: K
         // Many commands that have waited for one name begin together.
         consume_budget().await;
         let key = Key { database, name: &name };
-        let outcome = run_for_key(&shared, &shared.keyspace, key, command).await;
+        let outcome = run_for_key(&shared, &shared.client_keys, key, command).await;
         reply(&shared, outcome)
     }
     .boxed()
 }
 
 pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceCommand) -> Work {
-    async move { reply(&shared, run_for_keyspace(&shared, &shared.keyspace, database, command).await) }.boxed()
+    async move {
+        let outcome = run_for_keyspace(&shared, &shared.client_keys, database, command).await;
+        reply(&shared, outcome)
+    }
+    .boxed()
 }
 
-fn reply(shared: &Shared, outcome: Outcome) -> Reply {
+pub(crate) fn reply(shared: &Shared, outcome: Outcome) -> Reply {
     outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
 }
 
-/// `keys` is the keyspace of `shared`, or the handle of a script for it.
+/// `keys` is the handle for clients, or that of a script or a transaction.
 pub(crate) async fn run_for_key(
     shared: &Shared,
     keys: &Keyspace,
@@ -73,7 +77,7 @@ pub(crate) async fn run_for_key(
         KeyCommand::GetAndExpire(to) => keys.get_and_expire(key, set_expiry(to)).await?.into(),
         KeyCommand::GetAndDelete => keys.get_and_delete(key).await?.into(),
         KeyCommand::Append(value) => Reply::count(keys.append(key, &value).await?),
-        KeyCommand::Script(script) => scripts::run(shared, key.database, *script).await?,
+        KeyCommand::Script(script) => scripts::run(shared, keys, key.database, *script).await?,
 
         KeyCommand::Delete => keys.delete(key).await?.into(),
         KeyCommand::Exists => keys.kind(key).await?.is_some().into(),
@@ -130,9 +134,6 @@ pub(crate) async fn run_for_key(
         KeyCommand::SetContains(member) => keys.is_member(key, &member).await?.into(),
         KeyCommand::SetLength => Reply::count(keys.members(key).await?.len()),
 
-        KeyCommand::AddInteger(None, amount) => {
-            Reply::Integer(Box::pin(keys.increment(key, amount)).await?)
-        }
         KeyCommand::AddInteger(field, amount) => {
             Reply::Integer(Box::pin(keys.add_integer(key, field.as_deref(), amount)).await?)
         }
@@ -191,8 +192,9 @@ pub(crate) async fn run_for_keyspace(
             }
             Reply::count(count)
         }
-        KeyspaceCommand::Clear => clear(keys, database).await?,
-        KeyspaceCommand::Script(script) => scripts::run(shared, database, *script).await?,
+        // Its reply decides nothing, so its deletions take no turns.
+        KeyspaceCommand::Clear => clear(&shared.keyspace, database).await?,
+        KeyspaceCommand::Script(script) => scripts::run(shared, keys, database, *script).await?,
         KeyspaceCommand::ScriptLoad(text) => Box::pin(scripts::load(shared, text)).await?,
         KeyspaceCommand::ScriptExists(digests) => {
             let mut known = Vec::new();

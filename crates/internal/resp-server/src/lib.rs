@@ -9,6 +9,7 @@
 //! connection     reads and writes one socket, within the limits
 //! client         one client's state: AUTH, SELECT, MULTI; decides what a command does
 //! pipeline       runs commands for different names at once, and keeps the replies in order
+//! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
 //! migration      passes commands to a Redis instead, and moves the keys from and to it
 //! scripts        runs Lua scripts
@@ -39,6 +40,7 @@ mod server;
 mod sorted_sets;
 mod subscriptions;
 mod system;
+mod transactions;
 
 pub use listener::Listener;
 pub use migration::{Move, Side, Upstream, request_move};

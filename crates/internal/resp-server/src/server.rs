@@ -41,7 +41,10 @@ pub struct Server(pub(crate) Arc<Shared>);
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) replica: Replica,
+    /// Its commands take no turns.
     pub(crate) keyspace: Keyspace,
+    /// The same keys, for the commands of clients.
+    pub(crate) client_keys: Keyspace,
     pub(crate) agreement: Agreement,
     /// `None` without `resp.move_from` and `resp.move_to`.
     pub(crate) migration: Option<Arc<Migration>>,
@@ -96,6 +99,7 @@ impl Server {
         }
         Ok(Self(Arc::new(Shared {
             replica: replica.clone(),
+            client_keys: keyspace.for_clients(),
             keyspace,
             agreement: Agreement::default(),
             migration,

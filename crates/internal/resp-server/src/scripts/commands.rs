@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use keyspace::{Expiry, Key, KeyspaceError, Life};
-use replica::keyspace::Keyspace;
+use keyspace::{Batch, Expiry, Key, KeyspaceError, Life};
+use replica::Replica;
 use resp::{Command, ConnectionCommand, ExpireIf, KeyCommand, KeyspaceCommand, Reply, Request};
 
 use super::{Limit, ScriptError};
@@ -17,24 +17,31 @@ use crate::{info, migration};
 /// What a script has done so far.
 pub(super) struct Commands<'a> {
     shared: &'a Shared,
-    /// Its clock has stopped at the start of the script.
-    keys: Keyspace,
+    batch: Batch<Replica>,
     database: u8,
     count: usize,
     may_have_written: bool,
+    /// True if the port has refused a command that Redis would have run.
+    has_met_refusal: bool,
+    /// What the script may have changed, while keys move.
+    changes: Vec<Vec<u8>>,
     /// The strings that the script has read and not changed since. Its `DEL` and `EXPIRE` concern only
     /// that life of the key: a lock may expire after the check of its token, and change hands.
     lives: BTreeMap<Bytes, Life>,
 }
 
 impl<'a> Commands<'a> {
-    pub(super) fn new(shared: &'a Shared, database: u8) -> Self {
-        let keys = shared.keyspace.with_stopped_clock();
-        Self { shared, keys, database, count: 0, may_have_written: false, lives: BTreeMap::new() }
-    }
-
-    pub(super) const fn may_have_written(&self) -> bool {
-        self.may_have_written
+    pub(super) fn new(shared: &'a Shared, batch: Batch<Replica>, database: u8) -> Self {
+        Self {
+            shared,
+            batch,
+            database,
+            count: 0,
+            may_have_written: false,
+            has_met_refusal: false,
+            changes: Vec::new(),
+            lives: BTreeMap::new(),
+        }
     }
 
     /// Returns the reply for the script, which may be an error that it can catch. Fails if the
@@ -44,12 +51,18 @@ impl<'a> Commands<'a> {
         if self.count > SCRIPT_COMMANDS_MAX {
             return Err(ScriptError::Limit(Limit::Commands).into());
         }
+        // After a write it goes on, because half a script does more harm than two at once.
+        if !self.batch.keep_turns().await && !self.may_have_written {
+            return Err(KeyspaceError::NotReady.into());
+        }
+        self.batch.keep_new_keys().await.map_err(|_| ScriptError::Interrupted)?;
         let metrics = &self.shared.metrics;
         let command = match Command::parse(request) {
             Ok(command) => command,
             Err(error) => {
                 if let Some(name) = error.missing_command() {
                     metrics.count_unknown_command(name);
+                    self.has_met_refusal = true;
                 }
                 return Ok(metrics.refuse(&error.into()));
             }
@@ -60,7 +73,8 @@ impl<'a> Commands<'a> {
         let outcome = self.execute(command).await;
         if let Some(migration) = &self.shared.migration {
             // A script may change keys that it has not declared.
-            migration.note_local_changes(changes);
+            migration.note_local_changes(changes.clone());
+            self.changes.extend(changes);
         }
         for name in &changed {
             self.lives.remove(name);
@@ -68,12 +82,38 @@ impl<'a> Commands<'a> {
         // A command for one key has written nothing if the state of that key was not known.
         let is_unknown = matches!(outcome, Err(Refusal::Keyspace(KeyspaceError::NotReady)));
         self.may_have_written |= changed.len() > usize::from(is_unknown);
+        self.has_met_refusal |= matches!(
+            outcome,
+            Err(Refusal::Keyspace(KeyspaceError::Full | KeyspaceError::TooLarge(_)))
+        );
         match outcome {
             Ok(reply) => Ok(reply),
             Err(refusal) if !refusal.is_unavailable() => Ok(metrics.refuse(&refusal)),
             Err(_) if self.may_have_written => Err(ScriptError::Interrupted.into()),
             Err(_) => Err(KeyspaceError::NotReady.into()),
         }
+    }
+
+    /// Ends the script, and returns its reply. The writes of a script that fails as it would on Redis
+    /// all stay. If the port has cut it short, a key may still lack its expiry, and is removed.
+    pub(super) async fn finish(self, mut outcome: Outcome) -> Outcome {
+        let is_cut_short = match &outcome {
+            Ok(Reply::Error(_)) | Err(Refusal::Script(ScriptError::Failed(_))) => {
+                self.has_met_refusal
+            }
+            Ok(_) => false,
+            Err(_) => true,
+        };
+        if is_cut_short {
+            self.batch.abort().await;
+        } else if self.batch.finish().await.is_err() {
+            outcome = Err(ScriptError::Interrupted.into());
+        }
+        if let Some(migration) = &self.shared.migration {
+            // A move may have copied a key with its provisional expiry.
+            migration.note_local_changes(self.changes);
+        }
+        outcome
     }
 
     async fn execute(&mut self, command: Command) -> Outcome {
@@ -96,32 +136,30 @@ impl<'a> Commands<'a> {
                 }
             }
             Command::Keyspace(command) => {
-                execute::run_for_keyspace(self.shared, &self.keys, self.database, command).await
+                execute::run_for_keyspace(self.shared, self.batch.keys(), self.database, command)
+                    .await
             }
         }
     }
 
     async fn execute_for_key(&mut self, name: Bytes, command: KeyCommand) -> Outcome {
         let key = Key { database: self.database, name: &name };
+        let keys = self.batch.keys();
         match (command, self.lives.get(&name)) {
             (KeyCommand::Get, _) => {
-                let Some((value, life)) = self.keys.get_with_life(key).await? else {
+                let Some((value, life)) = keys.get_with_life(key).await? else {
                     return Ok(Reply::Null);
                 };
                 self.lives.insert(name, life);
                 Ok(value.into())
             }
             (KeyCommand::Delete, Some(life)) => {
-                Ok(self.keys.expire_life(key, *life, Expiry::InMs(0)).await?.into())
+                Ok(keys.expire_life(key, *life, Expiry::InMs(0)).await?.into())
             }
             (KeyCommand::Expire(to, only), Some(life)) if only == ExpireIf::default() => {
-                Ok(self.keys.expire_life(key, *life, execute::expiry(to)).await?.into())
+                Ok(keys.expire_life(key, *life, execute::expiry(to)).await?.into())
             }
-            // It would wait for the turn that this script has.
-            (KeyCommand::AddInteger(None, amount), _) => {
-                Ok(Reply::Integer(self.keys.add_integer(key, None, amount).await?))
-            }
-            (command, _) => execute::run_for_key(self.shared, &self.keys, key, command).await,
+            (command, _) => execute::run_for_key(self.shared, keys, key, command).await,
         }
     }
 }

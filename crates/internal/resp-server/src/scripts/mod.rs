@@ -1,4 +1,4 @@
-//! Runs Lua scripts. Scripts with the same first key run one at a time in the whole cluster. Their
+//! Runs Lua scripts. Scripts that share a key run one at a time in the whole cluster. Their
 //! commands are the usual ones, so each takes effect at once.
 //!
 //! ```text
@@ -24,14 +24,15 @@ mod workers;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use keyspace::{Key, KeyspaceError, Turn};
+use keyspace::{Key, Turns};
 use replica::Replica;
+use replica::keyspace::Keyspace;
 use resp::Script;
 use tokio::time::Instant;
 
 use self::commands::Commands;
 use self::texts::Texts;
-use self::workers::{Output, Task, Workers};
+use self::workers::{Output, Task, Worker, Workers};
 use crate::execute::Outcome;
 use crate::limits::{
     SCRIPT_COMMANDS_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
@@ -83,25 +84,26 @@ pub(crate) enum Limit {
 }
 
 /// `EVAL` and `EVALSHA`. The future is boxed because it contains those of all other commands.
-pub(crate) fn run(shared: &Shared, database: u8, script: Script) -> BoxFuture<'_, Outcome> {
+pub(crate) fn run<'a>(
+    shared: &'a Shared,
+    keys: &'a Keyspace,
+    database: u8,
+    script: Script,
+) -> BoxFuture<'a, Outcome> {
     async move {
         if let Some(reply) = known::run(&shared.keyspace, database, &script).await? {
             return Ok(reply);
         }
-        // One time for the turn and the thread. A client that has given up sends the script again.
+        // One time for the turns and the thread. A client that has given up sends the script again.
         let until = Instant::now() + shared.replica.config().resp().wait_max;
-        let Some(name) = script.keys.first() else {
-            return interpret(shared, database, script, None, until).await;
-        };
-        let key = Key { database, name };
-        let mut turn = shared.keyspace.take_turn(key).await?;
-        let outcome = match symfony::run_in_old_form(shared, key, &script).await {
-            Ok(Some(reply)) => Ok(reply),
-            Ok(None) => interpret(shared, database, script, Some(&mut turn), until).await,
-            Err(refusal) => Err(refusal),
-        };
-        turn.finish();
-        outcome
+        let named: Vec<Key<'_>> = script.keys.iter().map(|name| Key { database, name }).collect();
+        let turns = keys.take_turns(&named).await?;
+        if let Some(first) = named.first()
+            && let Some(reply) = symfony::run_in_old_form(shared, *first, &script).await?
+        {
+            return Ok(reply);
+        }
+        interpret(shared, keys, database, script, turns, until).await
     }
     .boxed()
 }
@@ -118,9 +120,10 @@ pub(crate) async fn load(shared: &Shared, text: Bytes) -> Outcome {
 
 async fn interpret(
     shared: &Shared,
+    keys: &Keyspace,
     database: u8,
     mut script: Script,
-    mut turn: Option<&mut Turn<Replica>>,
+    turns: Turns<Replica>,
     until: Instant,
 ) -> Outcome {
     let Scripts { texts, workers } = &shared.scripts;
@@ -131,21 +134,23 @@ async fn interpret(
         }
         None => texts.find(&shared.keyspace, &script.digest).await?.ok_or(ScriptError::Unknown)?,
     };
-    let mut worker = workers.take(until.saturating_duration_since(Instant::now())).await?;
-    let mut commands = Commands::new(shared, database);
-    let mut output = worker.begin(Task::Run(text, script)).await;
+    let worker = workers.take(until.saturating_duration_since(Instant::now())).await?;
+    let mut commands = Commands::new(shared, keys.begin_script(turns), database);
+    let outcome = serve_commands(worker, Task::Run(text, script), &mut commands).await;
+    commands.finish(outcome).await
+}
+
+/// Runs the commands that a script sends, until it ends.
+async fn serve_commands(
+    mut worker: Worker<'_>,
+    task: Task,
+    commands: &mut Commands<'_>,
+) -> Outcome {
+    let mut output = worker.begin(task).await;
     loop {
-        let request = match output {
+        match output {
             Output::Done(result) => return Ok(result?),
-            Output::Command(request) => request,
-        };
-        // After a write it goes on, because half a script does more harm than two at once.
-        if let Some(turn) = &mut turn
-            && !turn.keep().await
-            && !commands.may_have_written()
-        {
-            return Err(KeyspaceError::NotReady.into());
+            Output::Command(request) => output = worker.resume(commands.run(request).await?).await,
         }
-        output = worker.resume(commands.run(request).await?).await;
     }
 }

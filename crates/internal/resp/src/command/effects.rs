@@ -1,8 +1,13 @@
 //! What a command may do, for code that passes it on or must decide whether to repeat it.
 
+use std::slice;
+
 use bytes::Bytes;
 
-use super::{Command, KeyCommand, KeyspaceCommand, Script, SortedSetCommand};
+use super::{
+    Command, Condition, ExpireIf, Expiry, KeyCommand, KeyspaceCommand, Script, SetExpiry,
+    SortedSetCommand,
+};
 
 impl Command {
     /// The names that the command may change. The list may be too long, but for a script it has
@@ -32,6 +37,44 @@ impl Command {
         }
     }
 
+    /// The names whose value the command returns or tests, whether or not it changes them too. A count
+    /// of what a write has changed is no such value.
+    #[must_use]
+    pub fn read_names(&self) -> &[Bytes] {
+        use KeyCommand::{GetAndDelete, GetAndExpire, GetAndSet, Set, SetIfAbsent};
+        match self {
+            Self::Key(name, command) if command.only_reads() => slice::from_ref(name),
+            Self::Key(
+                name,
+                GetAndDelete
+                | GetAndExpire(_)
+                | GetAndSet(..)
+                | SetIfAbsent(_)
+                | Set(_, Condition::IfAbsent, _),
+            ) => slice::from_ref(name),
+            Self::Keyspace(KeyspaceCommand::Get(names) | KeyspaceCommand::Exists(names)) => names,
+            Self::Key(..) | Self::Keyspace(_) | Self::Connection(_) => &[],
+        }
+    }
+
+    /// True if the command removes keys, fields or members, and writes nothing else.
+    #[must_use]
+    pub const fn deletes(&self) -> bool {
+        use KeyCommand::{Delete, GetAndDelete, HashRemove, SetRemove, SortedSet};
+        use SortedSetCommand::{Remove, RemoveByScore};
+        matches!(
+            self,
+            Self::Key(
+                _,
+                Delete
+                    | GetAndDelete
+                    | HashRemove(_)
+                    | SetRemove(_)
+                    | SortedSet(Remove(_) | RemoveByScore(_))
+            ) | Self::Keyspace(KeyspaceCommand::Delete(_))
+        )
+    }
+
     /// The script of `EVAL` or `EVALSHA`.
     #[must_use]
     pub fn script(&self) -> Option<&Script> {
@@ -52,6 +95,25 @@ impl Command {
 }
 
 impl KeyCommand {
+    /// The expiry that the command gives to an existing key which has none.
+    #[must_use]
+    pub const fn new_expiry(&self) -> Option<Expiry> {
+        if let Self::Expire(expiry, ExpireIf { xx: false, gt: false, .. })
+        | Self::GetAndExpire(SetExpiry::Replace(expiry))
+        | Self::Set(_, Condition::Always | Condition::IfPresent, SetExpiry::Replace(expiry)) =
+            self
+        {
+            return Some(*expiry);
+        }
+        None
+    }
+
+    /// True for `EXPIRE` and its relatives, unless the time has certainly passed.
+    #[must_use]
+    pub const fn only_extends_life(&self) -> bool {
+        matches!(self, Self::Expire(Expiry::After(1..) | Expiry::At(1..), _))
+    }
+
     const fn only_reads(&self) -> bool {
         use SortedSetCommand::{Count, Range, Score};
         matches!(

@@ -1,4 +1,4 @@
-//! Scripts with the same first key on several nodes. These do what the scripts of libraries do that
+//! Scripts with the same keys on several nodes. These do what the scripts of libraries do that
 //! neither Debian nor PyPI has; `cargo x applications` runs the others.
 
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use test_support::redis::Redis;
 use test_support::resp::{Reply, RespClient};
 use test_support::wait::{wait_for, wait_until};
 
-use super::support::{MODES, cluster_commands, eval, start_all, writes_missing_an_owner};
+use super::support::{MODES, cluster_commands, eval, expect, start_all, writes_missing_an_owner};
 
 /// Reads, decides and writes, so two of them at once would both pass.
 const READ_THEN_WRITE: &str = "local used = tonumber(redis.call('GET', KEYS[1]) or 0)
@@ -129,6 +129,7 @@ fn the_turn_of_a_crashed_node_passes_on_and_its_script_is_not_repeated() {
     let mut nodes = start_all(&mut cluster_commands(3, MODES[0], &[]));
     let mut doomed = nodes[0].client();
     let mut survivor = nodes[1].client();
+    expect(&mut survivor, &[("SET attempts 0", "OK")]);
     doomed.send(["EVAL", SLOW, "1", "attempts"]).unwrap();
     wait_until("it has begun", || survivor.run("GET steps").unwrap() != Reply::Null).unwrap();
     nodes[0].process.kill().unwrap();

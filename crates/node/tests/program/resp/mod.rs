@@ -1,6 +1,7 @@
 //! Tests of the Redis port, through real processes.
 
 mod access;
+mod atomic;
 mod commands;
 mod differential;
 #[cfg(target_os = "linux")]

@@ -16,6 +16,23 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("return", "nil"),
     ("return redis.status_reply('FINE')", "FINE"),
     ("return redis.error_reply('MINE no luck')", "-MINE no luck"),
+    ("return redis.error_reply('boom').err", "ERR boom"),
+    ("return redis.error_reply('-MINE no luck').err", "MINE no luck"),
+    (
+        "return {{double = 1.5}, {double = 2}, {map = {f = 'v'}}, {set = {m = true}}}",
+        "[1.5 2 [f v] [m]]",
+    ),
+    ("return {{big_number = '12'}, {verbatim_string = {format = 'txt', string = 'a'}}}", "[12 a]"),
+    (
+        "return {math.random() < 1, math.random(1), math.random(7, 7), math.random(-2.5, -2)}",
+        "[1 1 7 -2]",
+    ),
+    ("return math.random(0)", "-ERR"),
+    (
+        "math.randomseed(ARGV[1]) local first = math.random() \
+         math.randomseed(7) return first == math.random() and first ~= math.random()",
+        "1",
+    ),
     ("return redis.call('GET', 'absent') == false", "1"),
     ("return redis.call('SET', KEYS[1], ARGV[1] * 1e12)", "OK"),
     (
@@ -55,6 +72,15 @@ const EXAMPLES: &[(&str, &str)] = &[
          table.sort(t) table.insert(t, 1, table.remove(t)) return {('-'):rep(2), unpack(t, 1, 2)}",
         "[-- c a]",
     ),
+    ("return #(('a'):rep(1000) .. ':b:c'):match('([^:]+):([^:]+):([^:]+)')", "1000"),
+    ("return #(' a' .. (' '):rep(1000) .. 'b '):match('^%s*(.-)%s*$')", "1002"),
+    ("for found in ('a^b'):gmatch('^b') do return found end", "^b"),
+    // A new key has no expiry, during its script and afterwards.
+    (
+        "redis.call('INCR', 'new') return {redis.call('TTL', 'new'), redis.call('PERSIST', 'new')}",
+        "[-1 0]",
+    ),
+    ("return redis.call('TTL', 'new')", "-1"),
     // No key expires during a script.
     (
         "local function now() local time = redis.call('TIME') return time[1] * 1e3 + time[2] / 1e3 end \
@@ -84,6 +110,17 @@ fn scripts_convert_values_and_errors() {
 #[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
 fn redis_gives_the_same_replies_to_these_scripts() {
     check_examples(&mut Redis::start(&[]).unwrap().client().unwrap());
+}
+
+#[test]
+fn the_seed_of_a_script_does_not_decide_the_numbers_of_the_next_one() {
+    let node = Node::alone(&[]);
+    let client = &mut node.client();
+    let numbers = [(); 2].map(|()| {
+        eval(client, "math.randomseed(7)", "0");
+        eval(client, "return tostring(math.random())", "0")
+    });
+    assert_ne!(numbers[0], numbers[1]);
 }
 
 #[test]
@@ -153,10 +190,10 @@ fn a_lock_that_changes_hands_during_its_release_stays() {
             next.run("DEL lock:taken").unwrap();
             holder.send(["EVAL", SLOW_UNLOCK, "1", "lock"].iter().chain(change)).unwrap();
             listener.read().unwrap();
-            expect(
-                &mut next,
-                &[("DEL lock", "1"), ("SET lock bob NX", "OK"), ("SET lock:taken 1", "OK")],
-            );
+            expect(&mut next, &[("PEXPIRE lock 1", "1")]);
+            let is_taken = || next.run("SET lock bob NX").unwrap() == Reply::ok();
+            wait_until("the lock has expired", is_taken).unwrap();
+            expect(&mut next, &[("SET lock:taken 1", "OK")]);
             Some(holder.read().unwrap()).filter(|reply| *reply != Reply::Null)
         };
         assert_eq!(wait_for("the lock changes hands in time", race).unwrap(), Reply::Integer(0));

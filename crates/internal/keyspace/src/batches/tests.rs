@@ -1,0 +1,186 @@
+//! What scripts and transactions leave behind. A batch that is dropped stands for a crash.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use super::*;
+use crate::test_host::{Keyspace, TestHost};
+use crate::{Condition, ExpireIf, KeyspaceError, ScoreIf, Ttl};
+
+const KEY: Key<'static> = key("key");
+const HOUR_MS: u64 = 3_600_000;
+const HOUR: Expiry = Expiry::InMs(3_600_000);
+const LEASE: Duration = Duration::from_millis(LEASE_MS);
+
+const fn key(name: &str) -> Key<'_> {
+    Key { database: 0, name: name.as_bytes() }
+}
+
+async fn script(keys: &Keyspace) -> Batch<TestHost> {
+    keys.begin_script(keys.take_turns(&[KEY]).await.unwrap())
+}
+
+/// The remaining milliseconds of a key that exists; `None` if it has no expiry.
+async fn life_ms(keys: &Keyspace, key: Key<'_>) -> Option<u64> {
+    match keys.ttl(key).await.unwrap() {
+        Ttl::Absent => panic!("the key is absent"),
+        Ttl::Never => None,
+        Ttl::Expires { in_ms, .. } => Some(in_ms),
+    }
+}
+
+const CREATED: [&str; 7] = ["string", "lock", "counter", "hash", "scores", "large set", "renamed"];
+
+/// Creates the keys [`CREATED`], each by another command and without an expiry.
+async fn create_keys(keys: &Keyspace) {
+    keys.set(key("string"), b"v", Expiry::Never, Condition::Always).await.unwrap();
+    keys.set(key("lock"), b"v", Expiry::Never, Condition::IfAbsent).await.unwrap();
+    keys.add_integer(key("counter"), None, 1).await.unwrap();
+    // The last write finds an empty record.
+    keys.hash_set(key("hash"), &[(b"f", b"v")]).await.unwrap();
+    keys.hash_remove(key("hash"), &[b"f"]).await.unwrap();
+    keys.hash_set(key("hash"), &[(b"f", b"v")]).await.unwrap();
+    keys.set_scores(key("scores"), &[(b"m", 1.0)], ScoreIf::ALWAYS).await.unwrap();
+    for byte in 0..20 {
+        keys.add_members(key("large set"), &[&[byte; 20_000]]).await.unwrap();
+    }
+    keys.append(key("draft"), b"v").await.unwrap();
+    keys.rename(key("draft"), b"renamed", Condition::Always).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_new_keys_of_a_crashed_script_expire_with_its_turn() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    keys.hash_set(key("hash"), &[(b"f", b"v")]).await.unwrap();
+    keys.hash_remove(key("hash"), &[b"f"]).await.unwrap();
+    let batch = script(&keys).await;
+    host.advance_clock(LEASE / 4);
+    Box::pin(create_keys(batch.keys())).await;
+    drop(batch);
+    host.advance_clock(3 * LEASE / 4);
+    for name in CREATED {
+        assert_eq!(keys.kind(key(name)).await, Ok(None), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_script_sees_no_provisional_expiry_and_leaves_none() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    let batch = script(&keys).await;
+    Box::pin(create_keys(batch.keys())).await;
+    for name in CREATED {
+        assert_eq!(life_ms(batch.keys(), key(name)).await, None, "{name}");
+    }
+    batch.finish().await.unwrap();
+    host.advance_clock(2 * LEASE);
+    for name in CREATED {
+        assert_eq!(life_ms(&keys, key(name)).await, None, "{name}");
+    }
+    assert_eq!(keys.members(key("large set")).await.unwrap().len(), 20);
+}
+
+#[tokio::test]
+async fn an_expiry_that_equals_the_provisional_one_stays() {
+    let keys = TestHost::new().keyspace();
+    let same = Expiry::InMs(LEASE_MS.try_into().unwrap());
+    let batch = script(&keys).await;
+    Box::pin(create_keys(batch.keys())).await;
+    let if_none = ExpireIf { nx: true, ..ExpireIf::default() };
+    assert_eq!(batch.keys().expire(key("counter"), same, if_none).await, Ok(true));
+    batch.keys().set(key("string"), b"w", same, Condition::Always).await.unwrap();
+    batch.finish().await.unwrap();
+    assert_eq!(life_ms(&keys, key("counter")).await, Some(LEASE_MS));
+    assert_eq!(life_ms(&keys, key("string")).await, Some(LEASE_MS));
+}
+
+#[tokio::test]
+async fn a_failed_script_shortens_the_life_of_no_earlier_key() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    Box::pin(create_keys(&keys)).await;
+    keys.expire(key("lock"), HOUR, ExpireIf::default()).await.unwrap();
+    let batch = script(&keys).await;
+    for name in ["string", "lock", "new"] {
+        batch.keys().set(key(name), b"w", Expiry::Never, Condition::Always).await.unwrap();
+    }
+    batch.keys().add_members(key("large set"), &[&[99; 20_000]]).await.unwrap();
+    batch.keys().rename(key("hash"), b"moved", Condition::Always).await.unwrap();
+    batch.abort().await;
+    assert_eq!(keys.kind(key("new")).await, Ok(None));
+    assert_eq!(life_ms(&keys, key("lock")).await, Some(HOUR_MS + 1));
+    for name in ["string", "large set", "moved"] {
+        assert_eq!(life_ms(&keys, key(name)).await, None, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_write_that_is_refused_leaves_the_expiry_of_its_key() {
+    let keys = TestHost::with_memory(10_000, false).keyspace();
+    keys.set(KEY, b"v", HOUR, Condition::Always).await.unwrap();
+    let batch = script(&keys).await;
+    let refused = batch.keys().set(KEY, &[0; 10_000], Expiry::Never, Condition::Always).await;
+    assert_eq!(refused, Err(KeyspaceError::Full));
+    batch.finish().await.unwrap();
+    assert_eq!(life_ms(&keys, KEY).await, Some(HOUR_MS));
+}
+
+#[tokio::test]
+async fn a_long_script_keeps_its_new_keys_or_learns_that_they_are_gone() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    batch.keys().add_integer(KEY, None, 1).await.unwrap();
+    for _ in 0..5 {
+        host.advance_clock(LEASE / 2);
+        batch.keep_new_keys().await.unwrap();
+        assert_eq!(life_ms(&keys, KEY).await, Some(LEASE_MS));
+        assert_eq!(life_ms(batch.keys(), KEY).await, None);
+    }
+    host.advance_clock(LEASE);
+    assert_eq!(keys.delete(KEY).await, Ok(false));
+    assert_eq!(batch.finish().await, Err(KeyspaceError::Unavailable));
+}
+
+#[tokio::test]
+async fn a_transaction_creates_a_key_with_the_expiry_that_follows() {
+    let keys = TestHost::new().keyspace();
+    let planned = [(KEY, HOUR), (key("by script"), HOUR)];
+    let batch = keys.begin_transaction(keys.take_turns(&[]).await.unwrap(), &planned);
+    for key in [KEY, key("lasting")] {
+        batch.keys().add_integer(key, None, 1).await.unwrap();
+    }
+    let inner = script(batch.keys()).await;
+    inner.keys().add_integer(key("by script"), None, 1).await.unwrap();
+    inner.finish().await.unwrap();
+    assert_eq!(life_ms(batch.keys(), KEY).await, None);
+    assert_eq!(life_ms(&keys, KEY).await, Some(HOUR_MS));
+    assert_eq!(life_ms(&keys, key("by script")).await, Some(HOUR_MS));
+    assert_eq!(life_ms(&keys, key("lasting")).await, None);
+
+    batch.keys().end_planned_expiry(KEY);
+    batch.keys().expire(KEY, HOUR, ExpireIf::default()).await.unwrap();
+    batch.keys().set(KEY, b"v", Expiry::Never, Condition::Always).await.unwrap();
+    assert_eq!(life_ms(&keys, KEY).await, None);
+}
+
+#[tokio::test]
+async fn turns_are_taken_in_one_order_and_only_for_the_first_keys() {
+    let host = TestHost::new();
+    let [here, there] = [host.keyspace(), host.keyspace()];
+    let last = here.take_turns(&[key("b")]).await.unwrap();
+    let reversed = [key("b"), key("a"), key("b")];
+    let (waited, first) = tokio::join!(there.take_turns(&reversed), async {
+        here.take_turn(key("a"), Instant::now() + TestHost::WAIT_MAX / 10).await
+    });
+    assert_eq!(first.err(), Some(KeyspaceError::NotReady), "the other node holds the first key");
+    assert_eq!(waited.err(), Some(KeyspaceError::NotReady));
+
+    let names: Vec<String> = (1..=TURNS_MAX).map(|number| format!("k{number}")).collect();
+    let mut many: Vec<Key<'_>> = names.iter().map(|name| key(name)).collect();
+    many.push(key("b"));
+    assert_eq!(there.take_turns(&many).await.unwrap().0.len(), TURNS_MAX);
+    drop(last);
+}

@@ -1,0 +1,225 @@
+//! Keeps a key from staying without the expiry that a script or a transaction is about to give it.
+//!
+//! Their commands take effect one by one, and the node may crash between `INCR` and `EXPIRE`. So a
+//! write that would leave a key without an expiry stores a *provisional* one, which the later
+//! commands of the batch do not see. A key that had no expiry before gets no provisional one.
+//!
+//! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
+//! expire with its turns, so after a crash the next script finds none of them. At its end, the
+//! script removes the provisional expiries that are left.
+
+use std::collections::BTreeMap;
+use std::sync::{MutexGuard, PoisonError};
+
+use futures_util::future::join_all;
+use session::Time;
+
+use crate::entry::Entry;
+use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
+use crate::reading::Needs;
+use crate::record::NEVER;
+use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+
+/// A database and a name.
+type Name = (u8, Vec<u8>);
+
+/// The provisional expiries of one script or transaction.
+#[derive(Default)]
+pub(crate) struct Provisional {
+    /// The provisional expiry of any new key. Only a script has one.
+    of_new_keys: Option<Time>,
+    /// The expiries that the remaining commands of a transaction will set.
+    planned: BTreeMap<Name, Time>,
+    /// An entry counts only while its key has exactly this expiry. So the entry does no harm if its
+    /// write has failed, or if another command has set an expiry since.
+    given: BTreeMap<Name, GivenExpiry>,
+}
+
+#[derive(Clone, Copy)]
+struct GivenExpiry {
+    time: Time,
+    /// True if the batch has created the key.
+    is_new_key: bool,
+}
+
+impl Provisional {
+    pub(crate) fn for_script(of_new_keys: Time) -> Self {
+        Self { of_new_keys: Some(of_new_keys), ..Self::default() }
+    }
+
+    pub(crate) fn plan(&mut self, key: Key<'_>, time: Time) {
+        self.planned.insert(name_of(key), time);
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Call it before the last command of a transaction that sets the expiry of this key.
+    pub fn end_planned_expiry(&self, key: Key<'_>) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.planned.remove(&name_of(key));
+        }
+    }
+
+    /// The expiry of a key as commands see it.
+    pub(crate) fn expiry_of(&self, key: Key<'_>, entry: &Entry) -> Time {
+        let Some(provisional) = self.provisional() else { return entry.expiry() };
+        match provisional.given.get(&name_of(key)) {
+            Some(given) if given.time == entry.expiry() => NEVER,
+            Some(_) | None => entry.expiry(),
+        }
+    }
+
+    /// What a write stores that is to leave the key with the expiry `wanted`.
+    pub(crate) fn expiry_to_store(&self, key: Key<'_>, entry: &Entry, wanted: Time) -> Time {
+        let Some(mut provisional) = self.provisional() else { return wanted };
+        let name = name_of(key);
+        let given = provisional.given.get(&name).map(|given| given.time);
+        if wanted != NEVER {
+            if given == Some(wanted) {
+                provisional.given.remove(&name);
+            }
+            return wanted;
+        }
+        let before = entry.expiry();
+        if entry.exists() && (before == NEVER || given == Some(before)) {
+            return before;
+        }
+        let Some(mut time) = provisional.planned.get(&name).copied().or(provisional.of_new_keys)
+        else {
+            return NEVER;
+        };
+        if entry.exists() {
+            // A crash must not shorten the life of the key, and the time must differ from a real one.
+            time = time.max(before.plus(1));
+        }
+        provisional.given.insert(name, GivenExpiry { time, is_new_key: !entry.exists() });
+        time
+    }
+
+    /// What a write of fields or members stores. It leaves the expiry as it is.
+    pub(crate) fn expiry_to_keep(&self, key: Key<'_>, entry: &Entry) -> Time {
+        if entry.exists() { entry.expiry() } else { self.expiry_to_store(key, entry, NEVER) }
+    }
+
+    /// Saves the read at the end of a script, for a key that has a real expiry by now.
+    pub(crate) fn forget_provisional(&self, key: Key<'_>) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.given.remove(&name_of(key));
+        }
+    }
+
+    /// Moves the provisional expiries of a script to `until`, if that is due.
+    pub(crate) async fn prolong_provisional(&self, until: Time) -> Result<()> {
+        if !self.advance_provisional(until) {
+            return Ok(());
+        }
+        let given = self.given_expiries();
+        let mut writes = Vec::new();
+        for (name, given) in &given {
+            if given.time < until {
+                writes.push(self.prolong_one(key_of(name), *given, until));
+            }
+        }
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Removes the provisional expiries of a script. `outer` may plan an expiry of its own.
+    pub(crate) async fn remove_provisional(&self, outer: &Self) -> Result<()> {
+        let given = self.given_expiries();
+        let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Ends the new keys that have a provisional expiry. If that fails, they expire.
+    pub(crate) async fn discard_provisional(&self) {
+        let given = self.given_expiries();
+        let mut reads = Vec::new();
+        for (name, given) in &given {
+            if given.is_new_key {
+                reads.push(self.provisional_part(key_of(name), *given));
+            }
+        }
+        for entry in join_all(reads).await.into_iter().flatten() {
+            for record in &entry.live {
+                self.start_ending(record);
+            }
+        }
+    }
+
+    /// Returns true if the new keys of a script had less time left than a lease before its renewal.
+    /// Further new keys then expire at `until`.
+    fn advance_provisional(&self, until: Time) -> bool {
+        let due =
+            self.host().cluster_time().plus(LEASE_MS - LEASE_RENEWED_AFTER.as_millis() as u64);
+        let Some(mut provisional) = self.provisional() else { return false };
+        let is_due = provisional.of_new_keys.is_some_and(|time| time <= due && time < until);
+        if is_due {
+            provisional.of_new_keys = Some(until);
+        }
+        is_due
+    }
+
+    async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        self.replace_provisional(&entry, given, until).await?;
+        self.forget_provisional(key);
+        if entry.exists()
+            && let Some(mut provisional) = self.provisional()
+        {
+            provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
+        }
+        Ok(())
+    }
+
+    async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        if !entry.exists() {
+            return Ok(());
+        }
+        self.replace_provisional(&entry, given, outer.expiry_to_store(key, &entry, NEVER)).await
+    }
+
+    /// The records of a key that still have this provisional expiry.
+    async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
+        let (mut entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        if !entry.exists() {
+            self.check_not_expired(given)?;
+        }
+        entry.live.retain(|record| record.expiry() == given.time);
+        Ok(entry)
+    }
+
+    async fn replace_provisional(&self, entry: &Entry, given: GivenExpiry, by: Time) -> Result<()> {
+        if !self.write_expiry_time(entry, by).await? {
+            self.check_not_expired(given)?;
+        }
+        Ok(())
+    }
+
+    /// For a key that is gone. Before its provisional expiry, a command has deleted it. Afterwards
+    /// the script may have been too slow, and must not report that its writes have taken effect.
+    fn check_not_expired(&self, given: GivenExpiry) -> Result<()> {
+        if self.host().cluster_time() < given.time {
+            Ok(())
+        } else {
+            Err(KeyspaceError::Unavailable)
+        }
+    }
+
+    fn given_expiries(&self) -> BTreeMap<Name, GivenExpiry> {
+        self.provisional().map(|provisional| provisional.given.clone()).unwrap_or_default()
+    }
+
+    /// `None` outside of a script or a transaction.
+    fn provisional(&self) -> Option<MutexGuard<'_, Provisional>> {
+        Some(self.1.provisional.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+fn name_of(key: Key<'_>) -> Name {
+    (key.database, key.name.to_vec())
+}
+
+fn key_of((database, name): &Name) -> Key<'_> {
+    Key { database: *database, name }
+}

@@ -1,0 +1,238 @@
+//! What the commands between `MULTI` and `EXEC` need beyond running like a pipeline: the turn of a
+//! key that they read and write, and the expiry that they are about to give a key.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use keyspace::{Batch, Key, KeyspaceError};
+use replica::Replica;
+use replica::keyspace::Keyspace;
+use resp::{Command, ConnectionCommand, Expiry, Reply};
+use tokio::sync::{Mutex, OnceCell};
+use tokio::task::coop::consume_budget;
+
+use crate::execute::{self, Outcome};
+use crate::pipeline::Name;
+use crate::server::Shared;
+
+/// The part of one command in its transaction. The turns end when the last part is dropped.
+pub(crate) struct Part {
+    transaction: Arc<Transaction>,
+    /// True for the last command that sets the expiry of its key.
+    sets_last_expiry: bool,
+}
+
+struct Transaction {
+    /// The keys whose turns it takes, the most important first.
+    turns: Vec<Name>,
+    /// The expiries that it gives to keys which it has written before.
+    expiries: Vec<(Name, Expiry)>,
+    /// True if all its writes are deletions. They run even if the turns do not come.
+    only_deletes: bool,
+    /// The first command begins the batch. During a move, a Redis may run all commands instead.
+    batch: OnceCell<keyspace::Result<Mutex<Batch<Replica>>>>,
+}
+
+/// What a transaction does with one key.
+#[derive(Default)]
+struct KeyUse {
+    /// How many commands read or write the key.
+    commands: usize,
+    is_read: bool,
+    is_written: bool,
+    /// The last command that sets an expiry after a write: its position, and that expiry.
+    last_expiry: Option<(usize, Expiry)>,
+}
+
+/// One part for each command, or none if the commands can run as they would alone. A command is
+/// `None` if it only gets an error.
+pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
+    let uses = uses_of(database, commands);
+    let mut turns = Vec::new();
+    let mut other_written = Vec::new();
+    let mut expiries = Vec::new();
+    let mut sets_last_expiry = vec![false; commands.len()];
+    for (name, key_use) in uses {
+        if let Some((position, expiry)) = key_use.last_expiry {
+            sets_last_expiry[position] = true;
+            expiries.push((name.clone(), expiry));
+        }
+        if key_use.is_written && key_use.is_read && key_use.commands > 1 {
+            turns.push(name);
+        } else if key_use.is_written {
+            other_written.push(name);
+        }
+    }
+    if turns.is_empty() && expiries.is_empty() {
+        return Vec::new();
+    }
+    // While the transaction has turns, none of its commands may wait for a further one.
+    if !turns.is_empty() {
+        turns.append(&mut other_written);
+    }
+    let only_deletes =
+        commands.iter().flatten().all(|command| command.deletes() || !may_write(command));
+    let transaction =
+        Arc::new(Transaction { turns, expiries, only_deletes, batch: OnceCell::new() });
+    let mut parts = Vec::new();
+    for sets_last_expiry in sets_last_expiry {
+        parts.push(Part { transaction: transaction.clone(), sets_last_expiry });
+    }
+    parts
+}
+
+fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, KeyUse> {
+    let mut uses: BTreeMap<Name, KeyUse> = BTreeMap::new();
+    for (position, command) in commands.iter().enumerate() {
+        let Some(command) = command else { continue };
+        if let Command::Connection(ConnectionCommand::Select(selected)) = command {
+            database = *selected;
+        }
+        if let Command::Key(name, command) = command {
+            if let Some(expiry) = command.new_expiry()
+                && let Some(key_use) = uses.get_mut(&(database, name.clone()))
+                && key_use.is_written
+            {
+                key_use.last_expiry = Some((position, expiry));
+            }
+            // Stores read a session and extend its life, which decides nothing.
+            if command.only_extends_life() {
+                continue;
+            }
+        }
+        let read = command.read_names();
+        for name in read {
+            let key_use = uses.entry((database, name.clone())).or_default();
+            key_use.is_read = true;
+            key_use.commands += 1;
+        }
+        for name in command.changed_names() {
+            let key_use = uses.entry((database, name.clone())).or_default();
+            key_use.is_written = true;
+            key_use.commands += usize::from(!read.contains(name));
+        }
+    }
+    uses
+}
+
+fn may_write(command: &Command) -> bool {
+    command.script().is_some() || !command.changed_names().is_empty()
+}
+
+impl Part {
+    /// Runs a command for keys.
+    pub(crate) fn run(
+        self,
+        shared: Arc<Shared>,
+        database: u8,
+        command: Command,
+    ) -> BoxFuture<'static, Reply> {
+        async move {
+            consume_budget().await;
+            let outcome = self.outcome(&shared, database, command).await;
+            execute::reply(&shared, outcome)
+        }
+        .boxed()
+    }
+
+    async fn outcome(&self, shared: &Shared, database: u8, command: Command) -> Outcome {
+        let transaction = &*self.transaction;
+        let batch = match transaction.batch.get_or_init(|| transaction.begin(shared)).await {
+            Ok(batch) => batch,
+            Err(_) if transaction.only_deletes && command.deletes() => {
+                run_on(shared, &shared.keyspace, database, command).await?;
+                // Another client may have deleted the same, and its reply must be the only one.
+                return Err(KeyspaceError::Unavailable.into());
+            }
+            Err(error) => return Err(error.clone().into()),
+        };
+        let keys = {
+            let mut batch = batch.lock().await;
+            // It goes on without a turn, because half a transaction does more harm than two at once.
+            batch.keep_turns().await;
+            batch.keys().clone()
+        };
+        if self.sets_last_expiry
+            && let Command::Key(name, _) = &command
+        {
+            keys.end_planned_expiry(Key { database, name });
+        }
+        run_on(shared, &keys, database, command).await
+    }
+}
+
+impl Transaction {
+    async fn begin(&self, shared: &Shared) -> keyspace::Result<Mutex<Batch<Replica>>> {
+        let keys = &shared.client_keys;
+        let turns: Vec<Key<'_>> = self.turns.iter().map(key_of).collect();
+        let turns = keys.take_turns(&turns).await?;
+        let mut expiries = Vec::new();
+        for (name, expiry) in &self.expiries {
+            expiries.push((key_of(name), execute::expiry(*expiry)));
+        }
+        let mut batch = keys.begin_transaction(turns, &expiries);
+        // The first turn may have ended during the wait for the last.
+        if batch.keep_turns().await { Ok(Mutex::new(batch)) } else { Err(KeyspaceError::NotReady) }
+    }
+}
+
+async fn run_on(shared: &Shared, keys: &Keyspace, database: u8, command: Command) -> Outcome {
+    match command {
+        Command::Key(name, command) => {
+            execute::run_for_key(shared, keys, Key { database, name: &name }, command).await
+        }
+        Command::Keyspace(command) => {
+            execute::run_for_keyspace(shared, keys, database, command).await
+        }
+        Command::Connection(_) => unreachable!("the client runs the commands of its connection"),
+    }
+}
+
+fn key_of((database, name): &(u8, Bytes)) -> Key<'_> {
+    Key { database: *database, name }
+}
+
+#[cfg(test)]
+mod tests {
+    use resp::Request;
+
+    use super::*;
+
+    /// The names whose turns these commands take, and those with a planned expiry.
+    fn planned(lines: &str) -> [String; 2] {
+        let mut commands = Vec::new();
+        for line in lines.split("; ") {
+            let arguments = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+            commands.push(Command::parse(Request::new(arguments).unwrap()).ok());
+        }
+        let parts = plan(0, &commands.iter().map(Option::as_ref).collect::<Vec<_>>());
+        let Some(Part { transaction, .. }) = parts.first() else { return Default::default() };
+        let show = |(database, name): &Name| format!("{database}{}", name.escape_ascii());
+        [
+            transaction.turns.iter().map(show).collect(),
+            transaction.expiries.iter().map(|(name, _)| show(name)).collect(),
+        ]
+    }
+
+    #[test]
+    fn a_transaction_takes_turns_only_if_it_reads_and_writes_a_key() {
+        for (lines, turns, expiries) in [
+            ("HSET s f v; EXPIRE s 9", "", "0s"),
+            ("HGETALL s; EXPIRE s 9", "", ""),
+            ("SET s v EX 9; GET other", "", ""),
+            ("SETNX lock v; PEXPIRE lock 9", "", "0lock"),
+            ("EXPIRE k 9; INCR k", "", ""),
+            ("INCR k; EXPIRE k 9 XX; EXPIRE k 9 GT", "", ""),
+            ("INCR k; SELECT 1; EXPIRE k 9; GET k", "", ""),
+            ("GET code; DEL code", "0code", ""),
+            ("GET code; EXPIRE code 0", "0code", ""),
+            ("SET k 0 NX EX 9; INCR k", "0k", ""),
+            ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a", "2w"),
+        ] {
+            assert_eq!(planned(lines), [turns, expiries], "{lines}");
+        }
+    }
+}

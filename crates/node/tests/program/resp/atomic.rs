@@ -1,0 +1,265 @@
+//! The same parallel commands go to Redis and to three nodes, and must get the same replies: one row
+//! for each command whose reply can decide something.
+
+use std::io::Write as _;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use test_support::redis::Redis;
+use test_support::resp::{Reply, RespClient, encode};
+use test_support::wait::{wait_for, wait_until};
+
+use super::support::{
+    MODES, Node, cluster_commands, eval, expect, start_all, writes_missing_an_owner,
+};
+
+const CLIENTS: usize = 9;
+
+/// A deletion or an addition waits this long for its turn.
+const TURN_WAIT: Duration = Duration::from_secs(1);
+
+/// What prepares the key, what all clients send at once, and what reads the outcome. `;` separates
+/// commands, `@` is the key, `#` is the number of the client, and `_` is a space within an argument.
+type Race = (&'static str, &'static str, &'static str);
+
+/// Races that need no more memory.
+const DELETIONS: &[Race] = &[
+    ("SET @ code", "GETDEL @", "EXISTS @"),
+    ("SET @ code", "GETEX @ PXAT 1", "EXISTS @"),
+    ("SET @ code", "DEL @", "EXISTS @"),
+    ("SET @ code", "UNLINK @ @:absent", "EXISTS @"),
+    ("SET @ code", "PEXPIRE @ 0", "EXISTS @"),
+    ("HSET @ code 1 other 1", "HDEL @ code", "HKEYS @"),
+    ("SADD @ code other", "SREM @ code", "SMEMBERS @"),
+    ("ZADD @ 1 job 2 other", "ZREM @ job", "ZCARD @"),
+    ("ZADD @ 1 job 2 other", "ZREMRANGEBYSCORE @ 0 1", "ZCARD @"),
+    ("SET @ v", "EXPIRE @ 900 NX", "EXISTS @"),
+    ("SET @ v EX 900", "EXPIREAT @ 4000000000 GT", "EXPIRETIME @"),
+    ("SET @ v", "EXPIREAT @ 4000000000 LT", "EXPIRETIME @"),
+    ("SET @ v EX 900", "PERSIST @", "TTL @"),
+    ("SET @ code", "MULTI; GET @; DEL @; EXEC", "EXISTS @"),
+    ("SET @ code", "EVAL return_redis.call('GETDEL',KEYS[1]) 1 @", "EXISTS @"),
+];
+
+const WRITES: &[Race] = &[
+    ("DEL @", "SET @ v NX", "GET @"),
+    ("DEL @", "SETNX @ v", "GET @"),
+    ("DEL @", "SET @ v NX GET", "GET @"),
+    ("DEL @", "GETSET @ used", "GET @"),
+    ("SET @ new", "SET @ used XX GET", "GET @"),
+    ("DEL @", "APPEND @ x", "GET @"),
+    ("SET @ v", "RENAME @ @:#", "EXISTS @ @:0 @:1 @:2 @:3 @:4 @:5 @:6 @:7 @:8"),
+    ("DEL @", "SET @:# v; RENAMENX @:# @", "GET @"),
+    ("DEL @", "SADD @ nonce", "SCARD @"),
+    ("DEL @", "ZADD @ NX 1 nonce", "ZCARD @"),
+    ("ZADD @ 1 step", "ZADD @ GT CH 2 step", "ZSCORE @ step"),
+    ("DEL @", "INCR @", "GET @"),
+    ("DEL @", "INCRBY @ 100", "GET @"),
+    ("SET @ 5", "DECR @", "GET @"),
+    ("SET @ 50", "DECRBY @ 10", "GET @"),
+    ("DEL @", "INCRBYFLOAT @ 0.5", "GET @"),
+    ("DEL @", "HINCRBY @ attempts 1", "HGET @ attempts"),
+    ("DEL @", "HINCRBYFLOAT @ cost 0.5", "HGET @ cost"),
+    ("DEL @", "MULTI; ZREMRANGEBYSCORE @ 0 0; ZCARD @; ZADD @ 1 #; EXPIRE @ 900; EXEC", "ZCARD @"),
+    ("DEL @", "MULTI; INCR @; EXPIRE @ 900 NX; EXEC", "GET @"),
+    ("DEL @", "MULTI; INCR @; TTL @; EXPIREAT @ 4000000000 XX; EXEC", "TTL @"),
+    ("DEL @", "MULTI; HSET @ # v; HLEN @; EXEC", "HLEN @"),
+    ("DEL @", "MULTI; GET @; EVAL return_redis.call('INCR',KEYS[1]) 1 @; EXEC", "GET @"),
+    // Their first keys differ.
+    (
+        "DEL @",
+        "EVAL local_n=(redis.call('GET',KEYS[2])or_0)+1_redis.call('SET',KEYS[2],n)_return_n 2 @:# @",
+        "GET @",
+    ),
+    // Each node must draw other numbers.
+    ("DEL @", "EVAL return_redis.call('ZADD',KEYS[1],1,math.random()) 1 @", "ZCARD @"),
+];
+
+/// Sends the commands of one client, and returns their number.
+fn send(client: &mut RespClient, commands: &str, key: &str, number: usize) -> usize {
+    let commands = commands.replace('@', key).replace('#', &number.to_string());
+    let mut pipeline = Vec::new();
+    for command in commands.split("; ") {
+        pipeline.push(encode(command.split(' ').map(|word| word.replace('_', " "))));
+    }
+    client.stream().write_all(&pipeline.concat()).unwrap();
+    pipeline.len()
+}
+
+/// The reply to the last of so many commands.
+fn last_reply(client: &mut RespClient, commands: usize) -> String {
+    (0..commands).map(|_| client.read().unwrap()).last().unwrap().to_string()
+}
+
+fn connect(ports: &[SocketAddr]) -> Vec<RespClient> {
+    ports.iter().cycle().take(CLIENTS).map(|port| RespClient::connect(*port).unwrap()).collect()
+}
+
+fn prepare(client: &mut RespClient, (preparation, ..): Race, key: &str) {
+    let commands = send(client, preparation, key, 0);
+    let reply = last_reply(client, commands);
+    assert!(!reply.starts_with('-'), "{preparation}: {reply}");
+}
+
+/// The sorted replies of all clients, and then the outcome.
+fn run(clients: &mut [RespClient], (_, commands, probe): Race, key: &str) -> Vec<String> {
+    let mut count = 0;
+    for (number, client) in clients.iter_mut().enumerate() {
+        count = send(client, commands, key, number);
+    }
+    let mut replies: Vec<String> = clients.iter_mut().map(|it| last_reply(it, count)).collect();
+    replies.sort();
+    let count = send(&mut clients[0], probe, key, 0);
+    replies.push(last_reply(&mut clients[0], count));
+    replies
+}
+
+/// Runs each race `rounds` times on the nodes, after `between` has run between the preparations and
+/// the races. Returns the races whose replies differ from those of Redis.
+fn differences(
+    nodes: &[Node],
+    races: &[Race],
+    rounds: usize,
+    between: impl FnOnce(&mut RespClient),
+) -> Vec<String> {
+    let redis = Redis::start(&[]).unwrap();
+    let mut of_redis = connect(&[redis.address]);
+    let mut of_nodes = connect(&nodes.iter().map(|node| node.resp).collect::<Vec<_>>());
+    let runs: Vec<Race> = races.repeat(rounds);
+    for (number, race) in runs.iter().enumerate() {
+        prepare(&mut of_redis[0], *race, &format!("race{number}"));
+        prepare(&mut of_nodes[0], *race, &format!("race{number}"));
+    }
+    between(&mut of_nodes[0]);
+    let mut differences = Vec::new();
+    let mut starved = 0;
+    for (number, race) in runs.iter().enumerate() {
+        let key = format!("race{number}");
+        let expected = run(&mut of_redis, *race, &key);
+        let missed = writes_missing_an_owner(nodes);
+        let began = Instant::now();
+        let replies = run(&mut of_nodes, *race, &key);
+        if replies == expected {
+            continue;
+        }
+        // The promise holds while no node is starved.
+        if began.elapsed() > TURN_WAIT || writes_missing_an_owner(nodes) > missed {
+            starved += 1;
+        } else {
+            differences.push(format!("{}: {replies:?}, not {expected:?}", race.1));
+        }
+    }
+    println!("{} races, {} differences, {starved} while starved", runs.len(), differences.len());
+    assert!(starved < runs.len() / 2, "{starved} races have failed while a node was starved");
+    differences
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn parallel_commands_get_the_replies_that_redis_gives() {
+    for mode in MODES {
+        let nodes = start_all(&mut cluster_commands(3, mode, &[("REPLICA__RESP__WAIT_MAX", "1m")]));
+        let differences = differences(&nodes, &[DELETIONS, WRITES].concat(), 2, |_| {});
+        assert!(differences.is_empty(), "{mode}: {differences:#?}");
+    }
+}
+
+/// Writes ever smaller values, until many in a row get `OOM`.
+fn fill_memory(client: &mut RespClient) {
+    let mut number = 0;
+    for bytes in [100_000, 4_000, 0] {
+        let value = "x".repeat(bytes);
+        let mut refused_in_a_row = 0;
+        while refused_in_a_row < 100 {
+            number += 1;
+            let reply = client.call(["SET", &format!("filler:{number}"), &value]).unwrap();
+            refused_in_a_row = if reply.is_error("OOM") { refused_in_a_row + 1 } else { 0 };
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn parallel_deletions_and_expiries_get_these_replies_also_while_memory_is_full() {
+    let variables = [("REPLICA__RESP__WAIT_MAX", "1m"), ("REPLICA__LIMITS__MEMORY", "16MiB")];
+    let nodes = start_all(&mut cluster_commands(3, MODES[0], &variables));
+    let differences = differences(&nodes, DELETIONS, 1, fill_memory);
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+#[test]
+fn a_script_that_the_port_cuts_short_leaves_no_new_key_without_an_expiry() {
+    let node = Node::alone(&[("REPLICA__LIMITS__MEMORY", "16MiB")]);
+    let client = &mut node.client();
+    expect(client, &[("SET total 0", "OK")]);
+    for (failure, error) in [
+        ("redis.call('SET', 'large', ('x'):rep(1.2e6))", "OOM"),
+        ("redis.call('SET', 'large', ('x'):rep(2e6))", "ERR the value is too large"),
+        ("redis.call('LPUSH', 'list', 1)", "ERR unknown command"),
+        ("while true do redis.call('TIME') end", "ERR the script was stopped"),
+    ] {
+        let script = format!(
+            "redis.call('INCR', KEYS[1]) redis.call('INCR', 'total') {failure}
+            redis.call('EXPIRE', KEYS[1], 900)"
+        );
+        let reply = eval(client, &script, "1 attempts");
+        assert!(reply.is_error(error), "{failure}: {reply}");
+        expect(client, &[("EXISTS attempts", "0"), ("TTL total", "-1")]);
+    }
+    // Redis keeps the writes of a script that fails by its own fault.
+    assert!(
+        eval(client, "redis.call('INCR', KEYS[1]) error('mine')", "1 attempts").is_error("ERR")
+    );
+    expect(client, &[("TTL attempts", "-1"), ("GET total", "4")]);
+}
+
+#[test]
+fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
+    const HOLD: &str = "redis.call('SET', 'holding', 1)
+        for _ = 1, 900 do
+            if redis.call('EXISTS', 'done') == 1 then return 1 end
+            for _ = 1, 4000 do end
+        end";
+    let node = Node::alone(&[("REPLICA__RESP__WAIT_MAX", "10ms")]);
+    let [mut holder, mut client] = [(); 2].map(|()| node.client());
+    // Only the script's reply 1 shows that it has had the turns all the time.
+    let attempt = || {
+        client.run("DEL holding done").unwrap();
+        expect(&mut client, &[("SET code 1", "OK"), ("SET window 1", "OK")]);
+        holder.send(["EVAL", HOLD, "2", "code", "window"]).unwrap();
+        let has_begun = (0..100).any(|_| client.run("GET holding").unwrap() != Reply::Null);
+        let replies = [
+            "MULTI; GET window; SET window 2; EXEC",
+            "MULTI; GET code; DEL code; EXEC",
+            "MGET code window",
+            "DEL window",
+            "SET done 1",
+        ]
+        .map(|commands| {
+            let count = send(&mut client, commands, "", 0);
+            last_reply(&mut client, count)
+        });
+        (holder.read().unwrap() == Reply::Integer(1) && has_begun).then_some(replies)
+    };
+    let replies = wait_for("the script outlasts the commands", attempt).unwrap();
+    assert_eq!(replies[0].matches("-LOADING").count(), 2, "{replies:?}");
+    assert!(replies[1].starts_with("[-LOADING") && replies[1].contains("-TRYAGAIN"), "{replies:?}");
+    assert_eq!(replies[2..], ["[nil 1]", "1", "OK"]);
+}
+
+#[test]
+#[ignore = "long; `cargo x ci --tests` runs it"]
+fn a_crash_in_a_script_leaves_no_key_without_an_expiry() {
+    const SLOW: &str = "redis.call('INCR', KEYS[1]) redis.call('SETNX', KEYS[2], 1)
+        for _ = 1, 990 do redis.call('INCR', 'steps') end
+        for _, key in ipairs(KEYS) do redis.call('EXPIRE', key, 900) end";
+    let mut nodes = start_all(&mut cluster_commands(2, MODES[0], &[]));
+    let [mut doomed, mut survivor] = [0, 1].map(|node| nodes[node].client());
+    doomed.send(["EVAL", SLOW, "2", "attempts", "lock"]).unwrap();
+    wait_until("it has begun", || survivor.run("GET steps").unwrap() != Reply::Null).unwrap();
+    nodes[0].process.kill().unwrap();
+    for name in ["attempts", "lock"] {
+        let reply = survivor.run(&format!("TTL {name}")).unwrap();
+        assert_ne!(reply, Reply::Integer(-1), "{name} has no expiry");
+    }
+}
