@@ -6,7 +6,7 @@ use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
 use crate::record::{self, NEVER, Role, VALUE};
-use crate::writing::{NewRecord, Restarts};
+use crate::writing::{Creation, NewRecord, Restarts};
 use crate::{
     Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, Ttl, elements,
 };
@@ -113,11 +113,12 @@ impl<H: Host> Keyspace<H> {
                     self.create_within(&new, COMMIT_TIMEOUT).await?
                 }
             };
-            let Some(first) = created else { return Ok(false) };
-            let mut created = vec![first];
+            let Creation::Done(first, version) = created else { return Ok(false) };
+            let mut created = vec![(first, version)];
             for part in parts {
                 match Box::pin(self.create_within(&part, COMMIT_TIMEOUT)).await {
-                    Ok(further) => created.extend(further),
+                    Ok(Creation::Done(further, version)) => created.push((further, version)),
+                    Ok(Creation::AlreadyExists) => {}
                     Err(error) => return Box::pin(self.end_copy(created)).await.and(Err(error)),
                 }
             }

@@ -40,7 +40,7 @@ enum Writer {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// The string of a key, and which life of the key has it.
+    /// The string of a key, and the id of the record that holds it.
     pub async fn get_with_life(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, Life)>> {
         let entry = self.entry(key).await?;
         let life = entry.live.first().map(|record| Life(record.key));

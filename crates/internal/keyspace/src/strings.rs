@@ -7,7 +7,7 @@ use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
 use crate::tally::{self, Tallies};
-use crate::writing::{NewRecord, Restarts, editing};
+use crate::writing::{Creation, NewRecord, Restarts, editing};
 use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
@@ -249,7 +249,8 @@ impl<H: Host> Keyspace<H> {
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new = NewRecord { key, role: STRING, expiry, content };
                 if condition == Condition::IfAbsent {
-                    return Ok(Box::pin(self.create_sole(new, entry)).await?.is_some());
+                    let creation = Box::pin(self.create_sole(new, entry)).await?;
+                    return Ok(creation != Creation::AlreadyExists);
                 }
                 Box::pin(self.create(new)).await?;
             }

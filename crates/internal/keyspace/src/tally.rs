@@ -81,7 +81,8 @@ impl Tallies {
     /// is its value: nothing was added, or a concurrent write has left no number to add to.
     pub(crate) fn sum(&self, register: &AttributeName, written: Option<&[u8]>) -> Option<Vec<u8>> {
         let counters = counters_of(register).map(|name| self.0.get(&name));
-        counters[0]?;
+        // Every tally has its first counter.
+        let [Some(_), ..] = counters else { return None };
         let mut sum = written.map_or_else(|| Some(Number::default()), Number::parse)?;
         for (counts, unit) in counters.into_iter().zip(UNITS) {
             for count in counts.into_iter().flatten() {

@@ -19,7 +19,7 @@ use crate::limits::{
     LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
 };
 use crate::record::Role;
-use crate::writing::{NewRecord, ending};
+use crate::writing::{Creation, NewRecord, ending};
 use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// The right to run one script. Dropping it lets the next script run.
@@ -159,7 +159,9 @@ impl<H: Host> Keyspace<H> {
         let began = Instant::now();
         let expiry = self.now().plus(LEASE_MS);
         let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
-        let Some((record, version)) = self.create_sole(new, &entry).await? else { return Ok(None) };
+        let Creation::Done(record, version) = self.create_sole(new, &entry).await? else {
+            return Ok(None);
+        };
         let taken = Instant::now();
         Ok(Some(Lease {
             record,

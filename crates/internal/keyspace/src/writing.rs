@@ -46,6 +46,15 @@ pub(crate) struct NewRecord<'a> {
     pub(crate) content: Vec<Edit>,
 }
 
+/// How the creation of a record has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Creation {
+    /// The id and the version of the new record.
+    Done(SessionKey, VersionVector),
+    /// The record was to be the only one of its key, and another record was first.
+    AlreadyExists,
+}
+
 impl NewRecord<'_> {
     /// A key in the slot of its name.
     fn random_key(&self) -> SessionKey {
@@ -98,13 +107,13 @@ impl<H: Host> Keyspace<H> {
         Ok(())
     }
 
-    /// Creates a record unless the name has one, and returns its key and version.
+    /// Creates a record unless the name has one.
     // Rule sole-session (D14).
     pub(crate) async fn create_sole(
         &self,
         mut new: NewRecord<'_>,
         entry: &Entry,
-    ) -> Result<Option<(SessionKey, VersionVector)>> {
+    ) -> Result<Creation> {
         self.end_all(&entry.empty, EndReason::Expired).await?;
         new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
         let first = new.random_key();
@@ -116,27 +125,23 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// The second attempt. It is also refused if the attempt with the key `first` has taken effect.
-    async fn create_sole_again(
-        &self,
-        new: &NewRecord<'_>,
-        first: SessionKey,
-    ) -> Result<Option<(SessionKey, VersionVector)>> {
+    async fn create_sole_again(&self, new: &NewRecord<'_>, first: SessionKey) -> Result<Creation> {
         let until = Instant::now() + COMMIT_TIMEOUT;
         while Instant::now() < until {
-            if let Some(created) = self.create_within(new, COMMIT_TIMEOUT).await? {
-                return Ok(Some(created));
+            let creation = self.create_within(new, COMMIT_TIMEOUT).await?;
+            if creation != Creation::AlreadyExists {
+                return Ok(creation);
             }
             let (entry, _) = self.look_up(new.key, Needs::AnyRecord).await?;
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.key == first);
-                if let Some(own) = own
-                    && self.0.settings.ack_required
-                {
+                let Some(own) = own else { return Ok(Creation::AlreadyExists) };
+                if self.0.settings.ack_required {
                     // The first attempt may have failed for lack of acknowledgements.
                     // Rule required-acks (C2).
                     self.edit(own, Vec::new()).await?;
                 }
-                return Ok(own.map(|own| (first, own.session.version.clone())));
+                return Ok(Creation::Done(first, own.session.version.clone()));
             }
             // The crashed owner may have sent the record that is in the way to only some of the
             // others. They compare their copies once it is suspected.
@@ -145,12 +150,12 @@ impl<H: Host> Keyspace<H> {
         Err(KeyspaceError::Unavailable)
     }
 
-    /// The key and the version of the new record; `None` if it was to be sole and is not.
+    /// One attempt to create a record. `timeout` limits the search for an owner.
     pub(crate) async fn create_within(
         &self,
         new: &NewRecord<'_>,
         timeout: Duration,
-    ) -> Result<Option<(SessionKey, VersionVector)>> {
+    ) -> Result<Creation> {
         self.create_as(new.random_key(), new, timeout).await
     }
 
@@ -160,7 +165,7 @@ impl<H: Host> Keyspace<H> {
         key: SessionKey,
         new: &NewRecord<'_>,
         timeout: Duration,
-    ) -> Result<Option<(SessionKey, VersionVector)>> {
+    ) -> Result<Creation> {
         if new.key.name.len() > NAME_BYTES_MAX {
             return Err(KeyspaceError::TooLarge(format!("a name may have {NAME_BYTES_MAX} bytes")));
         }
@@ -171,13 +176,13 @@ impl<H: Host> Keyspace<H> {
             NewSession { key, user: new.key.user(), life_ms: RECORD_LIFE_MS_MAX, edits: &edits };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
         if outcome == CommitOutcome::TooManySessions {
-            return Ok(None);
+            return Ok(Creation::AlreadyExists);
         }
         if outcome == CommitOutcome::Unknown && adds(&edits) {
             return Err(KeyspaceError::Uncertain);
         }
         // If it is gone, another command has seen and ended it already.
-        Ok(Some((key, self.written(outcome)?.unwrap_or_default())))
+        Ok(Creation::Done(key, self.written(outcome)?.unwrap_or_default()))
     }
 
     /// Edits a record; false if it has ended. The edits may be repeated, unless one adds.
@@ -367,9 +372,10 @@ mod tests {
             content: vec![Edit::SetRegister(AttributeName::from_static(SOLE), "".into())],
         };
         let lost = new.random_key();
-        let winner = keys.create_sole_again(&new, lost).await.unwrap().unwrap();
-        assert_ne!(winner.0, lost);
-        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(None));
-        assert_eq!(keys.create_sole_again(&new, winner.0).await, Ok(Some(winner)));
+        let winner = keys.create_sole_again(&new, lost).await.unwrap();
+        let Creation::Done(winner_key, _) = winner else { panic!("the lock is free") };
+        assert_ne!(winner_key, lost);
+        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
+        assert_eq!(keys.create_sole_again(&new, winner_key).await, Ok(winner));
     }
 }
