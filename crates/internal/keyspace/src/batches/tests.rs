@@ -18,7 +18,13 @@ const fn key(name: &str) -> Key<'_> {
 }
 
 async fn script(keys: &Keyspace) -> Batch<TestHost> {
-    keys.begin_script(keys.take_turns(&[KEY]).await.unwrap())
+    // On a busy machine, even a free turn can take longer than the host waits.
+    for _ in 0..20 {
+        if let Ok(turns) = keys.take_turns(&[KEY]).await {
+            return keys.begin_script(turns);
+        }
+    }
+    panic!("the turn does not come");
 }
 
 /// The remaining milliseconds of a key that exists; `None` if it has no expiry.

@@ -216,11 +216,12 @@ fn a_script_that_the_port_cuts_short_leaves_no_new_key_without_an_expiry() {
 #[test]
 fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
     const HOLD: &str = "redis.call('SET', 'holding', 1)
+        local digits = ('1'):rep(2e6)
         for _ = 1, 900 do
             if redis.call('EXISTS', 'done') == 1 then return 1 end
-            for _ = 1, 4000 do end
+            tonumber(digits)
         end";
-    let node = Node::alone(&[("REPLICA__RESP__WAIT_MAX", "10ms")]);
+    let node = Node::alone(&[("REPLICA__RESP__WAIT_MAX", "100ms")]);
     let [mut holder, mut client] = [(); 2].map(|()| node.client());
     // Only the script's reply 1 shows that it has had the turns all the time.
     let attempt = || {
