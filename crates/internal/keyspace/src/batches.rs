@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER, TURNS_MAX};
 use crate::provisional::Provisional;
-use crate::turns::{Turn, TurnMode};
+use crate::turns::{Turn, TurnPolicy};
 use crate::{Expiry, Host, Key, Keyspace, Result, Scope};
 
 /// The turns of some keys. Dropping them lets the next commands for these keys run.
@@ -29,7 +29,7 @@ impl<H: Host> Keyspace<H> {
     /// that has turns, it takes none.
     pub async fn take_turns(&self, keys: &[Key<'_>]) -> Result<Turns<H>> {
         let mut turns = Turns(Vec::new());
-        if self.1.turns == TurnMode::Held {
+        if self.1.turns == TurnPolicy::Held {
             return Ok(turns);
         }
         let mut distinct: Vec<Key<'_>> = Vec::new();
@@ -51,7 +51,7 @@ impl<H: Host> Keyspace<H> {
     #[must_use]
     pub fn begin_script(&self, turns: Turns<H>) -> Batch<H> {
         let provisional = Provisional::for_script(turns.end(self.host().cluster_time()));
-        self.begin(turns, TurnMode::Held, provisional)
+        self.begin(turns, TurnPolicy::Held, provisional)
     }
 
     /// Begins a transaction that will give these keys these expiries. Without `turns`, each of its
@@ -65,16 +65,16 @@ impl<H: Host> Keyspace<H> {
             let time = expiry.resolve(now, now, self.host()).max(now.plus(LEASE_MS));
             provisional.plan(*key, time);
         }
-        let mode = if turns.0.is_empty() { self.1.turns } else { TurnMode::Held };
-        self.begin(turns, mode, provisional)
+        let policy = if turns.0.is_empty() { self.1.turns } else { TurnPolicy::Held };
+        self.begin(turns, policy, provisional)
     }
 
     /// The clock stops, so that no key expires between two commands. Otherwise `INCR` after `EXISTS`
     /// could create a counter that never expires.
-    fn begin(&self, turns: Turns<H>, mode: TurnMode, provisional: Provisional) -> Batch<H> {
+    fn begin(&self, turns: Turns<H>, policy: TurnPolicy, provisional: Provisional) -> Batch<H> {
         let scope = Scope {
             now: Some(self.now()),
-            turns: mode,
+            turns: policy,
             provisional: Some(Arc::new(provisional.into())),
         };
         Batch { outer: self.clone(), keys: Self(self.0.clone(), scope), turns }

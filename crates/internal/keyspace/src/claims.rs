@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_MAX};
-use crate::turns::{Turn, TurnMode};
+use crate::turns::{Turn, TurnPolicy};
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// What a command does if its turn does not come.
@@ -41,7 +41,7 @@ impl<H: Host> Keyspace<H> {
     #[must_use]
     pub fn for_clients(&self) -> Self {
         let mut keys = self.plain();
-        keys.1.turns = TurnMode::EachCommand;
+        keys.1.turns = TurnPolicy::EachCommand;
         keys
     }
 
@@ -53,8 +53,8 @@ impl<H: Host> Keyspace<H> {
             WithoutTurn::Fail => wait_max,
         };
         let state = match self.1.turns {
-            TurnMode::EachCommand => ClaimState::NotAsked,
-            TurnMode::None | TurnMode::Held => ClaimState::Decided(None),
+            TurnPolicy::EachCommand => ClaimState::NotAsked,
+            TurnPolicy::None | TurnPolicy::Held => ClaimState::Decided(None),
         };
         Claim { keys: self, key, without_turn, until: Instant::now() + wait, state }
     }

@@ -76,7 +76,7 @@ pub struct Keyspace<H: Host>(Arc<Inner<H>>, Scope);
 struct Scope {
     /// The time at which the clock of a [`Batch`] has stopped.
     now: Option<Time>,
-    turns: turns::TurnMode,
+    turns: turns::TurnPolicy,
     /// Only the handle of a [`Batch`] has it.
     provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,
 }

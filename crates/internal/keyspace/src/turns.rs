@@ -27,7 +27,7 @@ pub(crate) struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>);
 
 /// Which turns the commands of a handle take.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum TurnMode {
+pub(crate) enum TurnPolicy {
     /// None: the commands are those of the node, of an operator or of a move.
     #[default]
     None,
