@@ -16,6 +16,10 @@ use crate::seeds::{Answer, Seeds};
 /// node, or a DNS name that lags behind, takes less.
 pub const ROLLOUT_GRACE: Duration = Duration::from_secs(45);
 
+/// A node that a failure has left alone says so for at least this long, however short
+/// `cluster.return_within` is. The alert `SessionsAtRisk` fires only after a minute.
+pub(crate) const ALONE_REPORT_MIN: Duration = Duration::from_secs(70);
+
 /// Failed members that a node remembers: more than a cluster has.
 pub(crate) const FAILED_MAX: usize = 64;
 
@@ -142,7 +146,10 @@ impl MissingNodes {
                 is_listed || now < failed.since + return_within || may_be_other_half;
         }
         let is_alone = members.len() == 1;
-        self.failed.retain(|failed| failed.is_missing || is_alone && failed.size_before.is_some());
+        self.failed.retain(|failed| {
+            let has_left_alone = is_alone && failed.size_before.is_some();
+            failed.is_missing || has_left_alone && now < failed.since + ALONE_REPORT_MIN
+        });
     }
 
     fn review_seeds(&mut self, seeds: &Seeds, members: &[Member], now: Duration) {

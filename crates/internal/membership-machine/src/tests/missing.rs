@@ -8,7 +8,7 @@ use super::node::WithoutMajority::Serve;
 use super::node::{Node, after, cluster, local, settings, voter};
 use crate::Answer::{Closed, Silent};
 use crate::joining::join;
-use crate::missing_nodes::FAILED_MAX;
+use crate::missing_nodes::{ALONE_REPORT_MIN, FAILED_MAX};
 use crate::{Progress, ROLLOUT_GRACE};
 
 /// `cluster.return_within` of these nodes, in seconds.
@@ -115,14 +115,13 @@ fn half_of_a_cluster_that_the_seeds_omit_is_missing_until_an_operator_forgets_it
 }
 
 #[test]
-fn a_node_that_a_failure_has_left_alone_says_so_until_an_operator_forgets_the_other() {
+fn a_node_that_a_failure_has_left_alone_says_so_long_enough_for_an_alert() {
     let mut node = leader_of(&["a", "b"], &listing(&["a", "b"]));
     fail(&mut node, "b");
     node.machine.handle_found(found(&listing(&["a"])));
-    let progress = progress_after(&mut node, 5 * RETURN_WITHIN);
+    let progress = progress_after(&mut node, ALONE_REPORT_MIN.as_secs() - 1);
     assert!(progress.has_shrunk && progress.missing.is_empty());
-    assert!(node.machine.forget("192.0.2.2:7".to_owned()));
-    assert!(is_all_well(&progress_after(&mut node, 0)));
+    assert!(is_all_well(&progress_after(&mut node, 1)));
 }
 
 #[test]
