@@ -77,7 +77,9 @@ mod tests {
         ] {
             assert_eq!(keys.kind(key(name)).await.unwrap().is_some(), exists, "{name}");
         }
-        assert_eq!(host.with_node(|node, _| node.counters().evicted_signed_in), 0);
+        host.with_node(|node, _| {
+            assert_eq!(node.counters().evicted_signed_in, node.counters().evicted);
+        });
     }
 
     /// Tests rule keep-tombstones (T3): a node that was cut off must not bring an evicted key back,

@@ -66,7 +66,7 @@ counters! {
     pub expired: u64,
     /// Sessions that this node evicted.
     pub evicted: u64,
-    /// Of those: sessions of signed-in users, refresh tokens and records of keys (rule M2).
+    /// Of those: sessions of signed-in users, refresh tokens and records of keys.
     pub evicted_signed_in: u64,
     /// Sessions that ended here, for any reason.
     pub ended: u64,

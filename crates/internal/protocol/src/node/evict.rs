@@ -86,9 +86,7 @@ impl Node {
             if class == EvictionClass::Exempt || !self.memory.has_surplus(&self.store) {
                 break;
             }
-            let signed_in_before = self.store.signed_in();
             self.evict_whole(key, now);
-            self.counters.evicted_signed_in += (signed_in_before - self.store.signed_in()) as u64;
             queue.extend(self.store.least_recent(key.slot(), evicts_keys, &mut budget)?);
         }
         Ok(())
@@ -105,10 +103,12 @@ impl Node {
             keys.extend(records.map(|(record, _)| record));
         }
         let sessions_before = self.store.sessions();
+        let signed_in_before = self.store.signed_in();
         for key in keys {
             self.end_session(key, EndReason::Evicted, now);
         }
         self.counters.evicted += (sessions_before - self.store.sessions()) as u64;
+        self.counters.evicted_signed_in += (signed_in_before - self.store.signed_in()) as u64;
     }
 
     fn least_recent_anonymous(
