@@ -15,6 +15,8 @@ const CERTIFICATE_DAYS: u16 = 365;
 /// Maximum number of nodes that fit into the picture.
 const DEMO_NODES_MAX: u8 = 9;
 
+pub(crate) const DEFAULT_NODE: &str = "127.0.0.1:7001";
+
 pub(crate) const PROGRAM: &str = "replica-node";
 
 /// Replicated sessions for web services
@@ -72,13 +74,13 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct OperateArgs {
     /// Address of the node (QUIC, UDP)
-    #[arg(long, global = true, value_name = "HOST:PORT", default_value = "127.0.0.1:7001")]
+    #[arg(long, global = true, value_name = "HOST:PORT", default_value = DEFAULT_NODE)]
     pub(crate) node: String,
     /// Folder that `cert operator` wrote. Default: the secret in REPLICA__CLUSTER__SECRET or
     /// REPLICA__CLUSTER__SECRET_FILE, else the folder "operator"
     #[arg(long = "as", global = true, value_name = "DIR")]
     pub(crate) certificate: Option<PathBuf>,
-    /// Configuration file with the secret of the cluster
+    /// Configuration file with the secret of the cluster, or of a node that runs alone
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
     pub(crate) config: Option<PathBuf>,
     /// Cluster name, to check that the certificate belongs to it

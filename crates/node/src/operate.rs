@@ -1,7 +1,8 @@
 //! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `upgrade`, `restore`. They
 //! connect to the QUIC port of a node with the secret of the cluster, or a certificate from `cert
-//! operator`.
+//! operator`. A node that runs alone has neither, and takes them on its Redis port.
 
+mod connection;
 mod drain;
 mod everybody;
 mod keys;
@@ -19,10 +20,11 @@ use replica::operate::{Request, read_answer};
 use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
-use transport::{ClusterName, Limits, Operator, OperatorIdentity, TlsPaths};
+use transport::{ClusterName, OperatorIdentity, TlsPaths};
 
 use crate::cli::{ModeArgs, OperateArgs};
 use crate::{Result, print_line, runtime};
+use connection::Operator;
 pub(crate) use drain::drain;
 pub(crate) use members::members;
 pub(crate) use restore::restore;
@@ -31,9 +33,11 @@ pub(crate) use sessions::sessions;
 /// Polling interval while a change is in progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Where the certificate of an operator is, unless `--as` names another folder.
+const OPERATOR_FOLDER: &str = "operator";
+
 async fn connect(args: &OperateArgs, address: &str) -> Result<Operator> {
-    let identity = identity(args)?;
-    Ok(Operator::connect(&identity, address, &Limits::default()).await?)
+    Operator::connect(args, address).await
 }
 
 /// Connects to a voter, because only voters change the cluster: the given node, or a voter that it
@@ -50,7 +54,7 @@ async fn connect_to_voter(args: &OperateArgs) -> Result<Operator> {
 }
 
 async fn ask(operator: &Operator, request: &Request) -> Result<Value> {
-    let answer = operator.request(request.to_bytes()).await?;
+    let answer = operator.request(request).await?;
     Ok(read_answer(&answer).map_err(|why| format!("{}: {why}", operator.node()))?)
 }
 
@@ -104,7 +108,7 @@ fn identity(args: &OperateArgs) -> Result<OperatorIdentity> {
         (None, None) => operator_from_env()?,
     };
     let Some(identity) = from_secret else {
-        let folder = args.certificate.as_deref().unwrap_or_else(|| Path::new("operator"));
+        let folder = args.certificate.as_deref().unwrap_or_else(|| Path::new(OPERATOR_FOLDER));
         return load_identity(folder, args.cluster.as_ref());
     };
     match &args.cluster {

@@ -26,6 +26,9 @@ pub use audit::Change;
 pub use ended::merge_ends;
 pub use everybody::{EndedEverybody, Everybody, PortKeys};
 pub use explain::{Holding, describe_holdings};
+#[cfg(feature = "keyspace")]
+#[doc(hidden)]
+pub use serve::PortOperators;
 pub(crate) use serve::serve;
 pub use sessions::{KeyPage, KeyRequest, SLOTS, SessionCount, SessionRequest};
 

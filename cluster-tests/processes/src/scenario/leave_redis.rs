@@ -149,15 +149,18 @@ fn make_slips(run: &ScenarioRun<'_>, application: Application) -> Result<()> {
     stores.expect_refusal("move-in --watch 0 --match other:*", "would stay behind")?;
     expect_all(&users, site, "/me", "ada 0").context("after the refusals")?;
     stores.operate("move-in --watch 0 --match other:* --accept-loss")?;
-    stores.operate("move-back --delete-stale")?;
+    stores.operate("move-back --watch 0 --delete-stale")?;
     expect_all(&users, site, "/me", "ada 0").context("after a wrong move was taken back")?;
 
     stores.operate("move-in --watch 0")?;
     let (staying, leaving) = users.split_at(SLIP_USERS / 2);
     expect_all(leaving, site, "/logout", "ok")?;
-    stores.expect_refusal("move-back", "add --delete-stale")?;
-    stores.expect_refusal("move-back --delete-stale --match other:*", "would stay behind")?;
-    stores.operate("move-back --delete-stale")?;
+    stores.expect_refusal("move-back --watch 0", "add --delete-stale")?;
+    stores.expect_refusal(
+        "move-back --watch 0 --delete-stale --match other:*",
+        "would stay behind",
+    )?;
+    stores.operate("move-back --watch 0 --delete-stale")?;
     expect_all(staying, site, "/me", "ada 0").context("after the move back")?;
     expect_all(leaving, site, "/me", "nobody").context("a logout was undone")
 }
@@ -200,7 +203,7 @@ fn switch_under_load(run: &ScenarioRun<'_>, application: Application) -> Result<
         drop(old);
         stores.operate("move-in --watch 1")?;
         observe("after move-in")?;
-        stores.operate("move-back --delete-stale")?;
+        stores.operate("move-back --watch 0 --delete-stale")?;
         observe("after move-back")?;
         let returned = on_redis()?;
         switch_to(&returned)?;
@@ -272,7 +275,7 @@ pub(super) fn move_keys(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let set = |key| encode(["SET", &name(key), &value(key), "EX", "86400"]);
     for_each_key(stores.redis.address, keys, set, |_| Reply::ok())?;
     for (line, target) in
-        [("move-in --watch 0", stores.ports[1]), ("move-back", stores.redis.address)]
+        [("move-in --watch 0", stores.ports[1]), ("move-back --watch 0", stores.redis.address)]
     {
         let probe = |_, is_over: IsOver<'_>| longest_write(stores.ports[2], is_over);
         let (mut longest, time) = in_background(1, probe, || {

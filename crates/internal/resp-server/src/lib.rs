@@ -12,6 +12,7 @@
 //! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
 //! migration      passes commands to a Redis instead, and moves the keys from and to it
+//! operators      operator commands for a node that runs alone
 //! scripts        runs Lua scripts
 //! subscriptions  channels and patterns
 //! info           the replies of HELLO, INFO, TIME and CONFIG GET
@@ -33,6 +34,7 @@ mod limits;
 mod listener;
 mod metrics;
 mod migration;
+mod operators;
 mod pipeline;
 mod refusals;
 mod scripts;
@@ -44,4 +46,5 @@ mod transactions;
 
 pub use listener::Listener;
 pub use migration::{Move, Side, Upstream, request_move};
+pub use operators::OperatorConnection;
 pub use server::Server;

@@ -1,7 +1,7 @@
 //! The port as a whole: what its connections share, and the loop that accepts them.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use keyspace::{KeyspaceStartError, Message};
 use replica::Replica;
 use replica::keyspace::{Keyspace, refuse_operators_unless};
+use replica::operate::PortOperators;
 use resp::Pattern;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
@@ -48,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) agreement: Agreement,
     /// `None` without `resp.move_from` and `resp.move_to`.
     pub(crate) migration: Option<Arc<Migration>>,
+    /// Only set on a node that runs alone.
+    pub(crate) operators: OnceLock<PortOperators>,
     /// `resp.discard`
     pub(crate) discarded: Patterns,
     pub(crate) password: Option<Password>,
@@ -103,6 +106,7 @@ impl Server {
             keyspace,
             agreement: Agreement::default(),
             migration,
+            operators: OnceLock::new(),
             discarded: Patterns::new(&section.discard),
             password: password.map(Password::new),
             budget: Budget::new(section.buffers_bytes_max),
@@ -113,6 +117,11 @@ impl Server {
             started: Instant::now(),
             connections_max: possible_connections(section.connections_max),
         })))
+    }
+
+    /// Lets the clients of the port send operator commands. Call it only for a node that runs alone.
+    pub fn admit_operators(&self) {
+        self.0.operators.get_or_init(|| PortOperators::new(&self.0.replica));
     }
 
     /// Serves until `stop` completes. Then it answers the commands that it has read, and closes all

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use replica::RiskKind;
 use replica::operate::{Request, read_answer};
 use serde_json::Value;
-use transport::{DownReason, Operator, OperatorError, RequestRejection};
+use transport::{DownReason, OperatorError, RequestRejection};
 
-use super::{POLL_INTERVAL, ask, connect, run, text};
+use super::{Operator, POLL_INTERVAL, ask, connect, run, text};
 use crate::cli::DrainArgs;
 use crate::{Result, print_line};
 
@@ -91,10 +91,10 @@ async fn await_shares(operator: &Operator, mut status: Value) -> Result<Value> {
 /// Asks for the status until the node closes its connections.
 async fn last_status(operator: &Operator, mut status: Value) -> Result<Value> {
     loop {
-        match operator.request(Request::Status.to_bytes()).await {
+        match operator.request(&Request::Status).await {
             // A node that closes its links answers with an error.
             Ok(answer) => status = read_answer(&answer).unwrap_or(status),
-            Err(error) if is_silence(&error) => {
+            Err(error) if error.downcast_ref().is_some_and(is_silence) => {
                 return Err(format!("it is not known whether the drain has ended: {error}").into());
             }
             Err(_) => return Ok(status),

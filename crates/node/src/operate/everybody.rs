@@ -6,10 +6,9 @@ use std::process::ExitCode;
 
 use replica::operate::{EndedEverybody, Everybody, PortKeys, Request};
 use serde_json::json;
-use transport::Operator;
 
 use super::sessions::{addresses, ask_each, print};
-use super::{ask, connect, identity, run, text};
+use super::{Operator, ask, connect, run, text};
 use crate::Result;
 use crate::cli::{EverybodyArgs, OperateArgs};
 
@@ -104,7 +103,7 @@ async fn other_node_with_port(
         return Ok(None);
     }
     let mut others = addresses(named).await?;
-    let answers = ask_each(&identity(args)?, others.clone(), &Request::HasPort).await;
+    let answers = ask_each(args, others.clone(), &Request::HasPort).await?;
     let with_port = answers.into_iter().find(|(_, answer)| *answer == Ok(json!(true)));
     Ok(with_port.and_then(|(name, _)| others.remove(&name)))
 }

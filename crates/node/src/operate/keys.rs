@@ -2,10 +2,9 @@
 
 use replica::operate::{KeyPage, KeyRequest, Request, SessionRequest};
 use serde_json::{Value, json};
-use transport::Operator;
 
 use super::sessions::{items, print};
-use super::{ask, text};
+use super::{Operator, ask, text};
 use crate::Result;
 use crate::cli::OperateArgs;
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use replica::operate::Request;
 use serde_json::Value;
-use transport::Operator;
 
 use super::{
-    ask, await_status, comma_list, connect, connect_to_voter, is_member, members_table, run, text,
+    Operator, ask, await_status, comma_list, connect, connect_to_voter, is_member, members_table,
+    run, text,
 };
 use crate::cli::{MembersCommand, OperateArgs};
 use crate::{Result, print_line};

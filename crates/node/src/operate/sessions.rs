@@ -12,9 +12,9 @@ use replica::operate::{
 };
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use transport::{Limits, Operator, OperatorIdentity};
+use transport::{Limits, OperatorIdentity};
 
-use super::{ask, connect, everybody, identity, keys, run, text};
+use super::{Operator, ask, connect, everybody, identity, keys, run, text};
 use crate::cli::{OperateArgs, SessionsCommand, UserArgs};
 use crate::{Result, print_line};
 
@@ -136,7 +136,7 @@ async fn count(args: &OperateArgs, operator: &Operator) -> Result<()> {
     let mut problems = Vec::new();
     if slots.len() < SLOTS {
         let others = addresses(operator).await?;
-        for answer in ask_each(&identity(args)?, others, &request).await.into_values() {
+        for answer in ask_each(args, others, &request).await?.into_values() {
             match answer {
                 Ok(more) => slots.extend(serde_json::from_value::<BTreeMap<u16, _>>(more)?),
                 Err(problem) => problems.push(problem),
@@ -167,11 +167,11 @@ async fn count(args: &OperateArgs, operator: &Operator) -> Result<()> {
 async fn explain(args: &OperateArgs, operator: &Operator, cookies: String) -> Result<()> {
     let request = Request::Sessions(SessionRequest::Explain { cookies });
     let mut sessions = ask(operator, &request).await?;
-    let (identity, others) = (identity(args)?, addresses(operator).await?);
+    let others = addresses(operator).await?;
     let is_known = |sessions: &Value| items(sessions).iter().any(|it| it["state"] != "unknown");
     // A node finds a key of the Redis port only among its own copies.
     if !is_known(&sessions) && !ask(operator, &Request::Status).await?["backups"].is_null() {
-        let answers = ask_each(&identity, others.clone(), &request).await;
+        let answers = ask_each(args, others.clone(), &request).await?;
         sessions = answers.into_values().flatten().find(is_known).unwrap_or(sessions);
     }
     let mut lines = Vec::new();
@@ -181,7 +181,7 @@ async fn explain(args: &OperateArgs, operator: &Operator, cookies: String) -> Re
         let is_owner = |name: &str| items(&session["owners"]).iter().any(|owner| owner == name);
         let mut owners = others.clone();
         owners.retain(|name, _| is_owner(name));
-        let mut answers = ask_each(&identity, owners, &request).await;
+        let mut answers = ask_each(args, owners, &request).await?;
         if is_owner(operator.node().as_str()) {
             answers.insert(operator.node().to_string(), Ok(ask(operator, &request).await?));
         }
@@ -281,10 +281,15 @@ pub(super) async fn addresses(operator: &Operator) -> Result<BTreeMap<String, St
 
 /// Asks several nodes at once, so that silent ones cost only one timeout.
 pub(super) async fn ask_each(
-    identity: &OperatorIdentity,
+    args: &OperateArgs,
     addresses: BTreeMap<String, String>,
     request: &Request,
-) -> BTreeMap<String, Answer> {
+) -> Result<BTreeMap<String, Answer>> {
+    // The operator of a node that runs alone has no identity.
+    if addresses.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let identity = identity(args)?;
     let mut answers = JoinSet::new();
     for (name, address) in addresses {
         let (identity, request) = (identity.clone(), request.clone());
@@ -293,12 +298,12 @@ pub(super) async fn ask_each(
             (name, answer)
         });
     }
-    answers.join_all().await.into_iter().collect()
+    Ok(answers.join_all().await.into_iter().collect())
 }
 
 async fn ask_at(identity: &OperatorIdentity, name: &str, at: &str, request: &Request) -> Answer {
-    let connected = Operator::connect(identity, at, &Limits::default()).await;
-    let operator = connected.map_err(|error| error.to_string())?;
+    let connected = transport::Operator::connect(identity, at, &Limits::default()).await;
+    let operator = Operator::Quic(connected.map_err(|error| error.to_string())?);
     let answer = if operator.node().as_str() == name {
         ask(&operator, request).await.map_err(|error| error.to_string())
     } else {

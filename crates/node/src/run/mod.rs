@@ -64,7 +64,7 @@ async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitC
     let program = app.program(&config);
     let config = config.for_program(program);
     // First, so that nothing must be undone if a port is in use.
-    let port = RespPort::bind(source, &config)?;
+    let port = RespPort::bind(source, &config, is_alone)?;
     let listener = app.listen().await.map_err(|error| app.cannot_listen(source, &error))?;
     let http = listener.local_addr()?;
     let replica = if is_alone {

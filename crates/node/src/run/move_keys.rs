@@ -15,12 +15,14 @@ use crate::{Result, print_line};
 pub(crate) struct MoveInArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// Move although other clients use the Redis, because they use no sessions
+    /// Move although another application uses the Redis; without --match, move only the prefixes
+    /// that clients of the nodes use
     #[arg(long)]
     ignore_clients: bool,
-    /// How long to watch the Redis for instances that still use it [default: 10]
-    #[arg(long, value_name = "SECONDS")]
-    watch: Option<u32>,
+    /// Move although the plan lists this script, because it no longer runs or never reaches what the
+    /// port lacks; can be given more than once
+    #[arg(long = "ignore-script", value_name = "DIGEST")]
+    ignored_scripts: Vec<String>,
 }
 
 /// Arguments of `move-back`.
@@ -47,6 +49,9 @@ struct CommonArgs {
     /// Do not wait for this member, which is down or has no Redis port; can be given more than once
     #[arg(long = "ignore-node", value_name = "NAME")]
     ignored_nodes: Vec<String>,
+    /// How long to watch the Redis for other clients [default: 10]
+    #[arg(long, value_name = "SECONDS")]
+    watch: Option<u32>,
     /// Print the plan and change no key; fails if the move would be refused
     #[arg(long)]
     dry_run: bool,
@@ -59,9 +64,7 @@ struct CommonArgs {
 pub(crate) fn move_in(args: &MoveInArgs) -> Result<ExitCode> {
     let mut request = args.common.request(Side::Cluster);
     request.ignores_clients = args.ignore_clients;
-    if let Some(seconds) = args.watch {
-        request.watch = Duration::from_secs(seconds.into());
-    }
+    request.ignored_scripts.clone_from(&args.ignored_scripts);
     args.common.run(&request)
 }
 
@@ -74,14 +77,18 @@ pub(crate) fn move_back(args: &MoveBackArgs) -> Result<ExitCode> {
 
 impl CommonArgs {
     fn request(&self, to: Side) -> Move {
-        Move {
+        let mut request = Move {
             patterns: self.patterns.clone(),
             databases: self.databases.clone(),
             ignored_nodes: self.ignored_nodes.clone(),
             is_dry_run: self.dry_run,
             accepts_loss: self.accept_loss,
             ..Move::new(to)
+        };
+        if let Some(seconds) = self.watch {
+            request.watch = Duration::from_secs(seconds.into());
         }
+        request
     }
 
     fn run(&self, request: &Move) -> Result<ExitCode> {

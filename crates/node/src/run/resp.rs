@@ -19,17 +19,23 @@ pub(super) struct RespPort {
     listener: Listener,
     password: Option<String>,
     upstream: Option<Upstream>,
+    /// The node runs alone, so its operators have no other way in.
+    admits_operators: bool,
 }
 
 impl RespPort {
     /// `None` without `resp.listen`.
-    pub(super) fn bind(source: Source<'_>, config: &Config) -> Result<Option<Self>> {
+    pub(super) fn bind(
+        source: Source<'_>,
+        config: &Config,
+        is_alone: bool,
+    ) -> Result<Option<Self>> {
         let Some(address) = &config.resp().listen else { return Ok(None) };
         let password = check_settings(source, config)?;
         let upstream = upstream(source, config)?;
         let listener = Listener::bind(address);
         let listener = listener.map_err(|error| cannot_listen(source, address, &error))?;
-        Ok(Some(Self { listener, password, upstream }))
+        Ok(Some(Self { listener, password, upstream, admits_operators: is_alone }))
     }
 
     pub(super) fn address(&self) -> &RespAddress {
@@ -47,6 +53,9 @@ impl RespPort {
     ) -> Result<()> {
         let address = self.address().clone();
         let server = Server::start_with(replica, self.password.as_deref(), self.upstream)?;
+        if self.admits_operators {
+            server.admit_operators();
+        }
         let (name, threads) = (replica.name(), Handle::current().metrics().num_workers());
         tracing::info!("{name} serves Redis clients on {address}; threads: {threads}");
         let (stop, stopped) = oneshot::channel();

@@ -1,7 +1,6 @@
 //! The log line that each change by an operator leaves.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,7 +58,7 @@ impl Drop for Change {
 
 /// The changes that take one request for each page, by the address of their operator.
 #[derive(Default)]
-pub(super) struct PagedChanges(Mutex<BTreeMap<SocketAddr, PagedChange>>);
+pub(super) struct PagedChanges(Mutex<BTreeMap<String, PagedChange>>);
 
 struct PagedChange {
     change: Change,
@@ -68,18 +67,19 @@ struct PagedChange {
 
 impl PagedChanges {
     /// Takes the change whose next page the operator asks for, and its number of pages so far.
-    pub(super) fn take(&self, from: SocketAddr) -> Option<(Change, u64)> {
-        self.0.lock().remove(&from).map(|paged| (paged.change, paged.pages))
+    pub(super) fn take(&self, from: &str) -> Option<(Change, u64)> {
+        self.0.lock().remove(from).map(|paged| (paged.change, paged.pages))
     }
 
     /// Keeps a change until its next page. If the operator asks for none, it was interrupted.
-    pub(super) fn keep(self: &Arc<Self>, from: SocketAddr, change: Change, pages: u64) {
-        self.0.lock().insert(from, PagedChange { change, pages });
+    pub(super) fn keep(self: &Arc<Self>, from: &str, change: Change, pages: u64) {
+        let from = from.to_owned();
+        self.0.lock().insert(from.clone(), PagedChange { change, pages });
         let changes = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep(NEXT_PAGE_WAIT).await;
             if let Some(changes) = changes.upgrade() {
-                changes.0.lock().retain(|other, paged| (*other, paged.pages) != (from, pages));
+                changes.0.lock().retain(|other, paged| (other, paged.pages) != (&from, pages));
             }
         });
     }

@@ -1,6 +1,5 @@
 //! Takes the requests of operators, and logs each change once, however many requests it takes.
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use parking_lot::Mutex;
 use protocol::EndOrigin;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use transport::{OperatorRequest, Operators};
+use transport::Operators;
 
 use super::audit::{Change, PagedChanges};
 use super::everybody::PortKeys;
@@ -30,7 +29,7 @@ struct LongChanges {
 
 struct SignOut {
     /// The address of its operator.
-    from: SocketAddr,
+    from: String,
     /// `None` while it runs.
     answer: watch::Receiver<Option<Answer>>,
 }
@@ -43,7 +42,11 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
         let long_changes = long_changes.clone();
         tokio::spawn(async move {
             let answer = match serde_json::from_slice::<Request>(&request.bytes) {
-                Ok(asked) => answer(Replica::of(shared), asked, &request, &long_changes).await,
+                Ok(asked) => {
+                    let from = request.from.to_string();
+                    answer(Replica::of(shared), asked, &request.operator, &from, &long_changes)
+                        .await
+                }
                 Err(error) => Err(format!("{UNKNOWN_REQUEST}: {error}")),
             };
             let bytes = serde_json::to_vec(&answer).unwrap_or_default();
@@ -52,13 +55,61 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
     }
 }
 
+/// Answers the operators of a node that runs alone, who come through its Redis port.
+#[cfg(feature = "keyspace")]
+#[derive(Clone)]
+pub struct PortOperators {
+    replica: Replica,
+    long_changes: Arc<LongChanges>,
+}
+
+#[cfg(feature = "keyspace")]
+impl PortOperators {
+    #[must_use]
+    pub fn new(replica: &Replica) -> Self {
+        Self { replica: replica.clone(), long_changes: Arc::default() }
+    }
+
+    /// Takes an encoded request, and returns the encoded answer. A client of the port has no
+    /// certificate, so it gets no power over the node, only over the keys.
+    pub async fn answer(&self, request: &[u8], from: &str) -> Vec<u8> {
+        let answer = match serde_json::from_slice::<Request>(request) {
+            Ok(
+                asked @ (Request::Status
+                | Request::Sessions(_)
+                | Request::CountEverybody
+                | Request::HasPort
+                | Request::EndEverybody { .. }
+                | Request::AwaitEverybody),
+            ) => answer(self.replica.clone(), asked, "redis-port", from, &self.long_changes).await,
+            Ok(Request::Upgrade) => {
+                // The only member always uses its newest wire version.
+                let version = self.replica.status().protocol;
+                Ok(json!({ "protocol": version, "was": version, "behind": [] }))
+            }
+            Ok(
+                Request::Resize { .. }
+                | Request::Drain
+                | Request::Remove { .. }
+                | Request::Forget { .. }
+                | Request::Recover
+                | Request::Restore,
+            ) => Err("this command needs a cluster, and the node runs alone; to stop the node, \
+                      send it SIGTERM"
+                .to_owned()),
+            Err(_) => Err(UNKNOWN_REQUEST.to_owned()),
+        };
+        serde_json::to_vec(&answer).unwrap_or_default()
+    }
+}
+
 async fn answer(
     replica: Replica,
     asked: Request,
-    request: &OperatorRequest,
+    operator: &str,
+    from: &str,
     long_changes: &LongChanges,
 ) -> Answer {
-    let from = request.from;
     if asked == Request::AwaitEverybody {
         return long_changes.await_sign_out(from).await;
     }
@@ -68,7 +119,7 @@ async fn answer(
     let is_paged = matches!(asked, Request::Sessions(SessionRequest::Keys(KeyRequest::End(_))));
     let earlier = if is_paged { long_changes.deletions.take(from) } else { None };
     let (mut change, pages) =
-        earlier.unwrap_or_else(|| (Change::new(&request.operator, from.to_string(), action), 0));
+        earlier.unwrap_or_else(|| (Change::new(operator, from.to_owned(), action), 0));
     change.detail = detail;
     if let Request::EndEverybody { keys } = asked {
         return long_changes.start_sign_out(replica, keys, from, change);
@@ -141,7 +192,7 @@ impl LongChanges {
         &self,
         replica: Replica,
         keys: PortKeys,
-        from: SocketAddr,
+        from: &str,
         mut change: Change,
     ) -> Answer {
         let mut latest = self.sign_out.lock();
@@ -152,7 +203,7 @@ impl LongChanges {
             return Err(error.to_owned());
         }
         let (sender, answer) = watch::channel(None);
-        *latest = Some(SignOut { from, answer });
+        *latest = Some(SignOut { from: from.to_owned(), answer });
         tokio::spawn(async move {
             let outcome = END_ORIGIN.scope(EndOrigin::Operator, replica.end_everybody(keys)).await;
             let error = match &outcome {
@@ -169,7 +220,7 @@ impl LongChanges {
         Ok(Value::Null)
     }
 
-    async fn await_sign_out(&self, from: SocketAddr) -> Answer {
+    async fn await_sign_out(&self, from: &str) -> Answer {
         const UNKNOWN: &str = "it is not known whether everybody was signed out; run it again";
         let mut answer = match &*self.sign_out.lock() {
             Some(latest) if latest.from == from => latest.answer.clone(),

@@ -1,4 +1,5 @@
-//! Looks for instances that still use the Redis directly. They would miss every later logout.
+//! Looks for other clients of the Redis: instances that still use it directly, and would miss every
+//! later logout, and other applications, whose keys a move must leave alone.
 //!
 //! `CLIENT LIST` shows open connections, even idle ones. `MONITOR` shows clients like PHP, which
 //! connect for each request.
@@ -9,8 +10,9 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio::time::{Instant, timeout};
 
+use super::Side;
 use super::control::WATCH_DEFAULT;
-use super::scope::Scope;
+use super::scope::{Scope, is_housekeeping};
 use super::scripts::PREFIX;
 use super::summary::Group;
 use super::upstream::{ANSWER_TIMEOUT, CLIENT_NAME, Upstream};
@@ -31,13 +33,16 @@ const IDLE_COMMANDS: &str = "NULL acl auth client cluster command config dbsize 
     latency memory monitor ping psubscribe psync quit replconf role select slowlog subscribe sync \
     time";
 
+/// How a Sentinel begins the names of its connections.
+const SENTINEL_NAME_PREFIX: &str = "sentinel-";
+
 /// What is known about the clients of the Redis that are no nodes.
 #[derive(Default)]
 pub(super) struct OtherClients {
     /// The addresses of the nodes' connections.
     nodes: BTreeSet<String>,
     hosts: BTreeSet<String>,
-    /// The selected keys that a host has used.
+    /// The selected keys that a host has used; all keys in a move back.
     uses: BTreeSet<(String, Group)>,
     watched: Duration,
     /// The commands that nodes have forwarded meanwhile.
@@ -69,6 +74,10 @@ impl OtherClients {
         scope.progress.set("watching the Redis for other clients".to_owned());
         let mut clients = Self::default();
         clients.failure = clients.monitor(scope).await.err();
+        if clients.failure.is_some() {
+            // The first failure is the one to report.
+            let _ = clients.list(&scope.migration.upstream).await;
+        }
         clients
     }
 
@@ -90,6 +99,15 @@ impl OtherClients {
         }
     }
 
+    pub(super) fn are_present(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
+    /// The prefixes that other clients have used.
+    pub(super) fn groups(&self) -> BTreeSet<Group> {
+        self.uses.iter().map(|(_, group)| group.clone()).collect()
+    }
+
     /// Why the keys must not move in, with the remedy.
     pub(super) fn obstacle(&self, scope: &Scope<'_>, usage: &Usage) -> Option<String> {
         let redis = scope.migration.upstream.name();
@@ -106,7 +124,8 @@ impl OtherClients {
         if !self.hosts.is_empty() {
             return Some(format!(
                 "other clients still use {redis}, from {}; point all instances at their nodes \
-                 first, or add --ignore-clients if these clients use no sessions",
+                 first; if these clients belong to another application, add --ignore-clients, \
+                 which moves only the prefixes that clients of the nodes use",
                 show(&self.hosts)
             ));
         }
@@ -124,9 +143,10 @@ impl OtherClients {
         for line in list.lines() {
             let address = field(line, "addr=");
             let command = field(line, "cmd=").split('|').next().unwrap_or_default();
-            if field(line, "name=") == CLIENT_NAME {
+            let name = field(line, "name=");
+            if name == CLIENT_NAME {
                 self.nodes.insert(address.to_owned());
-            } else if !is_idle(command) {
+            } else if !is_idle(command) && !name.starts_with(SENTINEL_NAME_PREFIX) {
                 self.hosts.insert(host(address).to_owned());
             }
         }
@@ -139,7 +159,9 @@ impl OtherClients {
         let mut output = redis.monitor().await?.take(WATCHED_BYTES_MAX);
         self.list(redis).await?;
         let since = Instant::now();
-        while self.hosts.is_empty() || scope.request.ignores_clients {
+        let goes_on_beside_others =
+            scope.request.ignores_clients || scope.request.to == Side::Redis;
+        while self.hosts.is_empty() || goes_on_beside_others {
             let Some(left) = scope.request.watch.checked_sub(since.elapsed()) else { break };
             if scope.request.watch == WATCH_DEFAULT && self.forwarded >= ENOUGH_COMMANDS {
                 break;
@@ -163,7 +185,7 @@ impl OtherClients {
             Sighting::parse(line).ok_or("the output of MONITOR has an unknown form")?;
         // A Sentinel publishes to the primary that it guards.
         let uses_no_key = is_idle(command) || first_argument == "__sentinel__:hello";
-        if uses_no_key || address == "lua" {
+        if uses_no_key || address == "lua" || is_housekeeping(first_argument.as_bytes()) {
             return Ok(());
         }
         if self.nodes.contains(address) {
@@ -182,7 +204,7 @@ impl OtherClients {
         let name = first_argument.as_bytes();
         if let Ok(database) = u8::try_from(database)
             && !name.is_empty()
-            && scope.is_selected(database, name)
+            && (scope.request.to == Side::Redis || scope.is_selected(database, name))
         {
             self.uses.insert((host(address).to_owned(), Group::of(database, name)));
         }

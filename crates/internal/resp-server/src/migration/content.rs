@@ -13,7 +13,7 @@ pub(super) const TYPES: [&str; 4] = ["string", "hash", "set", "zset"];
 
 /// How much later than its original a copy may expire, in milliseconds. It gains the time between
 /// the read and the write of its batch.
-const EXPIRY_TOLERANCE_MS: u64 = 60_000;
+pub(super) const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 
 /// A key with its value.
 pub(super) struct Content {
@@ -24,6 +24,8 @@ pub(super) struct Content {
     /// The string, the members, the fields with their values, or the members with their scores.
     /// Empty if it cannot be copied.
     pub(super) items: Vec<Vec<u8>>,
+    /// When Redis has read the key, in milliseconds since 1970. It is 0 for a key of the cluster.
+    pub(super) redis_clock_ms: i64,
 }
 
 /// The type and the size of a key.
@@ -39,7 +41,13 @@ pub(super) struct Shape {
 
 impl Content {
     pub(super) fn absent() -> Self {
-        Self { kind: ABSENT.to_owned(), ttl_ms: -1, items: Vec::new() }
+        Self { kind: ABSENT.to_owned(), ttl_ms: -1, items: Vec::new(), redis_clock_ms: 0 }
+    }
+
+    #[cfg(test)]
+    pub(super) fn of_words(kind: &str, ttl_ms: i64, items: &str) -> Self {
+        let items = items.split(' ').map(Vec::from).collect();
+        Self { kind: kind.to_owned(), ttl_ms, items, redis_clock_ms: 0 }
     }
 
     pub(super) fn shape(&self) -> Shape {
@@ -81,7 +89,7 @@ impl Content {
         pairs.all(|(own, other)| own[0] == other[0] && score(&own[1]) == score(&other[1]))
     }
 
-    fn sorted_elements(&self) -> Vec<&[Vec<u8>]> {
+    pub(super) fn sorted_elements(&self) -> Vec<&[Vec<u8>]> {
         let mut elements: Vec<_> = self.items.chunks_exact(self.items_per_element()).collect();
         elements.sort_unstable();
         elements
@@ -101,7 +109,7 @@ mod tests {
     use super::*;
 
     fn key(kind: &str, ttl_ms: i64, items: &str) -> Content {
-        Content { kind: kind.to_owned(), ttl_ms, items: items.split(' ').map(Vec::from).collect() }
+        Content::of_words(kind, ttl_ms, items)
     }
 
     #[test]

@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::time::sleep;
 
 use super::{Side, mover};
+use crate::operators;
 use crate::server::Shared;
 
 const COMMAND: &str = "REPLICA.MOVE";
@@ -30,7 +31,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one side of the connection waits for the other.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a move in watches for other clients, unless the operator names a time. Balancers check
+/// How long a move watches for other clients, unless the operator names a time. Balancers check
 /// their instances at least this often.
 pub(super) const WATCH_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -48,7 +49,10 @@ pub struct Move {
     pub databases: Vec<u8>,
     /// Members that need not take part.
     pub ignored_nodes: Vec<String>,
-    /// Move in although other clients use the Redis.
+    /// Scripts that a move in does not check, by the beginnings of their digests.
+    pub ignored_scripts: Vec<String>,
+    /// Move in although other clients use the Redis. Without patterns, only the prefixes move that
+    /// clients of the nodes use.
     pub ignores_clients: bool,
     /// Move although keys that may hold sessions stay behind, or may not fit.
     pub accepts_loss: bool,
@@ -56,7 +60,7 @@ pub struct Move {
     pub deletes_stale: bool,
     /// Only print the plan, and fail if the move would be refused.
     pub is_dry_run: bool,
-    /// How long a move in watches the Redis for other clients, in whole seconds.
+    /// How long a move watches the Redis for other clients, in whole seconds.
     pub watch: Duration,
 }
 
@@ -92,7 +96,10 @@ pub fn request_move(
     }
 }
 
-fn connect(address: &RespAddress, password: Option<&str>) -> Result<redis::Connection, RedisError> {
+pub(crate) fn connect(
+    address: &RespAddress,
+    password: Option<&str>,
+) -> Result<redis::Connection, RedisError> {
     let address = match address {
         RespAddress::Tcp(address) => ConnectionAddr::Tcp(address.ip().to_string(), address.port()),
         RespAddress::Unix(path) => ConnectionAddr::Unix(path.clone()),
@@ -116,6 +123,7 @@ impl Move {
             patterns: Vec::new(),
             databases: Vec::new(),
             ignored_nodes: Vec::new(),
+            ignored_scripts: Vec::new(),
             ignores_clients: false,
             accepts_loss: false,
             deletes_stale: false,
@@ -141,6 +149,7 @@ impl Move {
         pairs.extend(self.patterns.iter().map(|it| ("match", it.clone())));
         pairs.extend(self.databases.iter().map(|it| ("database", it.to_string())));
         pairs.extend(self.ignored_nodes.iter().map(|it| ("ignore-node", it.clone())));
+        pairs.extend(self.ignored_scripts.iter().map(|it| ("ignore-script", it.clone())));
         pairs
     }
 
@@ -162,6 +171,7 @@ impl Move {
                     request.databases.push(value.parse().ok().filter(|it| *it < DATABASES)?);
                 }
                 b"ignore-node" => request.ignored_nodes.push(value.to_owned()),
+                b"ignore-script" => request.ignored_scripts.push(value.to_owned()),
                 _ => return None,
             }
         }
@@ -181,7 +191,7 @@ impl Control {
         Self { from, lines: None }
     }
 
-    /// The work for a request; `None` if it is another command.
+    /// The work for the request of an operator; `None` if it is another command.
     pub(crate) fn handle(
         &mut self,
         shared: &Arc<Shared>,
@@ -189,7 +199,7 @@ impl Control {
     ) -> Option<BoxFuture<'static, Reply>> {
         let (command, arguments) = request.arguments().split_first()?;
         if !command.eq_ignore_ascii_case(COMMAND.as_bytes()) {
-            return None;
+            return operators::handle(shared, self.from, request);
         }
         if let (Some(lines), []) = (self.lines.clone(), arguments) {
             return Some(

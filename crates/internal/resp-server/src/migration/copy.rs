@@ -4,21 +4,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Condition, Expiry, Key};
 
+use super::Side;
 use super::content::{Content, Shape, TYPES};
 use super::ledger::{Deletable, Ledger};
-use super::plan::{IN_USE, ONLY_COPIES, Plan, TOO_LARGE, TOO_LARGE_TITLE};
-use super::scope::Scope;
-use super::store::{BATCH_KEYS, BATCH_TIMEOUT};
-use super::summary::{Group, Summary};
-use super::{Side, scripts};
+use super::plan::{
+    CONFLICT, CONFLICT_TITLE, IN_USE, ONLY_COPIES, Plan, TOO_LARGE, TOO_LARGE_TITLE,
+};
+use super::scope::{Pages, Scope};
+use super::stamp::Stamp;
+use super::store::{BATCH_KEYS, write_to_cluster};
+use super::summary::{Group, Shapes, Summary};
+use super::verdict::Verdict;
+use super::write_back::WriteBack;
 
 const UNEXPLAINED_TITLE: &str = "different on the two sides, although no node has changed them";
 
 /// A day. A team that gives up after a crashed move may use the cluster for other keys later.
 const ONLY_COPIES_LIFE: Expiry = Expiry::InMs(24 * 60 * 60 * 1_000);
 
-/// Keys by database and name.
-type Shapes = BTreeMap<(u8, Vec<u8>), Shape>;
+/// What has become of a key in the target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Copied,
+    TooLarge,
+    /// The Redis keeps its own key.
+    Kept,
+}
 
 pub(super) struct Copier<'a> {
     scope: &'a Scope<'a>,
@@ -27,8 +38,9 @@ pub(super) struct Copier<'a> {
     pub(super) copied: u64,
     /// Keys that only the target had.
     pub(super) deleted: u64,
-    /// Each key that this move may have written to the target.
-    pub(super) written: Ledger,
+    /// Each key that a move in may have written to the cluster, with its stamp in the Redis.
+    pub(super) moved_in: Ledger,
+    write_back: WriteBack<'a>,
     /// The key with the most elements since the mover has last cleared this.
     pub(super) largest: Option<(Group, Shape)>,
     /// A later change may let one of these fit.
@@ -46,7 +58,8 @@ impl<'a> Copier<'a> {
             plan,
             copied: 0,
             deleted: 0,
-            written: Ledger::default(),
+            moved_in: Ledger::default(),
+            write_back: WriteBack::new(scope, plan),
             largest: None,
             too_large: Shapes::new(),
             unselected: Shapes::new(),
@@ -66,9 +79,11 @@ impl<'a> Copier<'a> {
             let _ = scope.keyspace.set(ONLY_COPIES, b"", ONLY_COPIES_LIFE, Condition::Always).await;
         }
         let total = plan.keys.moving.keys();
-        let mut pages = scope.source_pages().await?;
-        while let Some((database, mut names)) = pages.next().await? {
-            names.retain(|name| scope.is_selected(database, name));
+        let mut pages = Pages::of(scope.source).await?;
+        while let Some((database, names)) = pages.next().await? {
+            let (names, unselected): (Vec<_>, Vec<_>) =
+                names.into_iter().partition(|name| scope.is_selected(database, name));
+            self.stamp_left_behind(database, &unselected).await?;
             self.copied += self.copy(database, &names).await?;
             plan.room.check_again(scope).await?;
             scope.progress.set(format!("copied {} of about {total} keys", self.copied));
@@ -94,7 +109,12 @@ impl<'a> Copier<'a> {
                     && !original.equals(&copy)
                     && !self.is_refused_by_target(database, &name).await
                 {
-                    self.note_difference(database, &name, &original);
+                    let key = Key { database, name: &name };
+                    if scope.request.to == Side::Cluster
+                        || !self.write_back.expects_difference(key, &original, &copy)
+                    {
+                        self.note_difference(database, &name, &original);
+                    }
                     differing.push(name);
                 }
             }
@@ -117,7 +137,9 @@ impl<'a> Copier<'a> {
             for names in names.chunks(BATCH_KEYS) {
                 if is_selected {
                     self.copy(database, names).await?;
-                } else if !self.scope.request.accepts_loss {
+                } else if self.scope.request.accepts_loss {
+                    self.stamp_left_behind(database, names).await?;
+                } else {
                     self.note_unselected(database, names).await?;
                 }
             }
@@ -129,6 +151,9 @@ impl<'a> Copier<'a> {
     pub(super) async fn refuse_loss(&self) -> Result<(), String> {
         if !self.too_large.is_empty() && !self.scope.request.accepts_loss {
             return Err(refusal(TOO_LARGE_TITLE, &self.too_large, TOO_LARGE));
+        }
+        if !self.write_back.withheld.is_empty() && !self.scope.request.accepts_loss {
+            return Err(refusal(CONFLICT_TITLE, &self.write_back.withheld, CONFLICT));
         }
         if !self.unselected.is_empty() {
             return Err(refusal("written during the move", &self.unselected, IN_USE));
@@ -156,23 +181,26 @@ impl<'a> Copier<'a> {
 
     /// What `--accept-loss` has covered beyond the plan.
     pub(super) fn accepted_losses(&self) -> Vec<String> {
-        let mut lines = summarize(&self.unexplained).lines(UNEXPLAINED_TITLE);
+        let mut lines = Summary::of(&self.unexplained).lines(UNEXPLAINED_TITLE);
         if self.too_large.len() as u64 != self.plan.keys.too_large.keys() {
-            lines.extend(summarize(&self.too_large).lines(TOO_LARGE_TITLE));
+            lines.extend(Summary::of(&self.too_large).lines(TOO_LARGE_TITLE));
+        }
+        if self.write_back.withheld.len() as u64 > self.plan.keys.withheld_keys() {
+            lines.extend(Summary::of(&self.write_back.withheld).lines(CONFLICT_TITLE));
         }
         lines
     }
 
     /// Removes the keys that this move has added to the target. No cutover may be able to finish.
-    pub(super) async fn undo(&self) -> Result<(), String> {
+    pub(super) async fn undo(&mut self) -> Result<(), String> {
         self.scope.progress.set("removing the copied keys".to_owned());
         let mut pages = self.scope.target_pages().await?;
         while let Some((database, mut names)) = pages.next().await? {
-            names.retain(|name| self.written.contains(database, name));
+            names.retain(|name| self.has_written(database, name));
             if let Deletable::Moved(ledger) = &self.plan.deletable {
                 names.retain(|name| !ledger.contains(database, name));
             }
-            self.scope.target.delete(database, &names).await?;
+            self.delete(database, &names).await?;
         }
         if matches!(self.plan.deletable, Deletable::Selected) {
             // Otherwise it expires.
@@ -193,15 +221,14 @@ impl<'a> Copier<'a> {
             let contents = scope.target.read(database, &names).await?;
             let mut stale = Vec::new();
             for (name, content) in names.into_iter().zip(contents) {
-                if self.written.contains(database, &name) && !content.equals(&Content::absent()) {
+                if self.has_written(database, &name) && !content.equals(&Content::absent()) {
                     self.note_difference(database, &name, &content);
                 }
                 if TYPES.contains(&&*content.kind) {
                     stale.push(name);
                 }
             }
-            scope.target.delete(database, &stale).await?;
-            self.deleted += stale.len() as u64;
+            self.deleted += self.delete(database, &stale).await?;
             scope.progress.set(format!("checked {checked} keys for logouts"));
         }
         Ok(())
@@ -219,13 +246,17 @@ impl<'a> Copier<'a> {
                 contents.push(content);
             }
         }
-        self.note_written(database, &replaced, &contents).await?;
-        let fitting = self.scope.target.write(database, &replaced, &contents).await?;
+        self.note_moved_in(database, &replaced, &contents);
+        let outcomes = self.write(database, &replaced, &contents).await?;
         let mut copied = 0;
-        for ((name, content), fits) in replaced.into_iter().zip(contents).zip(fitting) {
+        for ((name, content), outcome) in replaced.into_iter().zip(contents).zip(outcomes) {
+            if outcome == Outcome::Kept {
+                continue;
+            }
             let shape = content.shape();
-            if !fits || (content.items.is_empty() && TYPES.contains(&&*content.kind)) {
-                self.written.remove(database, &name);
+            let is_unread = content.items.is_empty() && TYPES.contains(&&*content.kind);
+            if outcome == Outcome::TooLarge || is_unread {
+                self.moved_in.remove(database, &name);
                 self.too_large.insert((database, name), shape);
                 continue;
             }
@@ -248,29 +279,61 @@ impl<'a> Copier<'a> {
         Ok(contents)
     }
 
-    /// Comes before the write. If this node crashes during a move back, the next move must be
-    /// allowed to delete these keys, so they also enter the ledger of the Redis.
-    async fn note_written(
+    /// Replaces keys of the target, and deletes those without items.
+    async fn write(
         &mut self,
         database: u8,
         names: &[Vec<u8>],
         contents: &[Content],
-    ) -> Result<(), String> {
-        let mut new = Ledger::default();
-        for (name, content) in names.iter().zip(contents) {
-            if !content.items.is_empty()
-                && self.written.insert(database, name)
-                && !self.plan.deletable.contains(database, name)
-            {
-                new.insert(database, name);
+    ) -> Result<Vec<Outcome>, String> {
+        let mut outcomes = Vec::new();
+        if self.scope.request.to == Side::Cluster {
+            for fits in write_to_cluster(self.scope.keyspace, database, names, contents).await? {
+                outcomes.push(if fits { Outcome::Copied } else { Outcome::TooLarge });
             }
+            return Ok(outcomes);
         }
-        if new.is_empty() {
+        for verdict in self.write_back.write(database, names, contents).await? {
+            outcomes.push(match verdict {
+                Verdict::Replace | Verdict::Equal => Outcome::Copied,
+                Verdict::NewerInRedis | Verdict::Conflict | Verdict::Undecided => Outcome::Kept,
+            });
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns how many of these keys the target has lost.
+    async fn delete(&mut self, database: u8, names: &[Vec<u8>]) -> Result<u64, String> {
+        let contents: Vec<Content> = names.iter().map(|_| Content::absent()).collect();
+        let outcomes = self.write(database, names, &contents).await?;
+        Ok(outcomes.into_iter().filter(|outcome| *outcome == Outcome::Copied).count() as u64)
+    }
+
+    /// Comes before the write, so that an interrupted move knows what to remove.
+    fn note_moved_in(&mut self, database: u8, names: &[Vec<u8>], contents: &[Content]) {
+        if self.scope.request.to == Side::Redis {
+            return;
+        }
+        for (name, content) in names.iter().zip(contents) {
+            if !content.items.is_empty() {
+                self.moved_in.insert(database, name);
+            }
+            self.moved_in.set_stamp(database, name, Stamp::of(content, content.redis_clock_ms));
+        }
+    }
+
+    /// The application may create a key again that a move in leaves behind, as it does in a cache.
+    /// The stamp lets a move back replace the old key.
+    async fn stamp_left_behind(&mut self, database: u8, names: &[Vec<u8>]) -> Result<(), String> {
+        if self.scope.request.to == Side::Redis {
             return Ok(());
         }
-        let redis = self.scope.transfers;
-        let extend = scripts::extend_ledger(&redis.prefix, self.plan.phase, &new);
-        redis.ask(0, extend, BATCH_TIMEOUT).await
+        let mut names = names.to_vec();
+        names.retain(|name| self.plan.usage.contains(&Group::of(database, name)));
+        for (name, content) in names.iter().zip(self.read_source(database, &names).await?) {
+            self.moved_in.set_stamp(database, name, Stamp::of(&content, content.redis_clock_ms));
+        }
+        Ok(())
     }
 
     async fn note_unselected(&mut self, database: u8, names: &[Vec<u8>]) -> Result<(), String> {
@@ -298,18 +361,17 @@ impl<'a> Copier<'a> {
     }
 
     fn may_delete(&self, database: u8, name: &[u8]) -> bool {
-        self.plan.deletable.contains(database, name) || self.written.contains(database, name)
+        self.plan.deletable.contains(database, name) || self.has_written(database, name)
     }
-}
 
-fn summarize(shapes: &Shapes) -> Summary {
-    let mut summary = Summary::default();
-    for ((database, name), shape) in shapes {
-        summary.add(*database, name, shape);
+    fn has_written(&self, database: u8, name: &[u8]) -> bool {
+        match self.scope.request.to {
+            Side::Cluster => self.moved_in.contains(database, name),
+            Side::Redis => self.write_back.written.contains(database, name),
+        }
     }
-    summary
 }
 
 fn refusal(title: &str, shapes: &Shapes, remedy: &str) -> String {
-    format!("{}\n{remedy}", summarize(shapes).lines(title).join("\n"))
+    format!("{}\n{remedy}", Summary::of(shapes).lines(title).join("\n"))
 }

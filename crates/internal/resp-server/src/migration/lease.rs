@@ -10,6 +10,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::participant::Step;
+use super::rehearsal::ScriptReport;
 use super::scope::Scope;
 use super::upstream::ANSWER_TIMEOUT;
 use super::usage::Usage;
@@ -46,7 +47,8 @@ pub(super) type Confirmations = BTreeMap<String, String>;
 
 impl<'a> Lease<'a> {
     /// `None` if another move has done the work.
-    pub(super) async fn take(scope: &'a Scope<'a>, id: &'a str) -> Result<Option<Self>, String> {
+    pub(super) async fn take(scope: &'a Scope<'a>) -> Result<Option<Self>, String> {
+        let id = scope.id;
         let until = Instant::now() + LEASE + ANSWER_TIMEOUT;
         while Instant::now() < until {
             let phase = scope.migration.phase();
@@ -78,10 +80,13 @@ impl<'a> Lease<'a> {
 
     /// Which keys the clients of these nodes use. A node reports that with its first confirmation.
     pub(super) async fn usage(&self, confirmed: &Confirmations) -> Result<Usage, String> {
-        let nodes: Vec<String> = confirmed.keys().cloned().collect();
-        let reports: Vec<String> =
-            self.ask(scripts::usages(self.prefix(), self.id, &nodes)).await?;
-        Ok(Usage::from_reports(&reports))
+        Ok(Usage::from_reports(&self.reports("usage", confirmed).await?))
+    }
+
+    /// What the scripts need that these nodes have forwarded before their last confirmation.
+    pub(super) async fn scripts(&self, confirmed: &Confirmations) -> Result<ScriptReport, String> {
+        let reports = self.reports("scripts", confirmed).await?;
+        Ok(ScriptReport::from_reports(&reports, &self.scope.request.ignored_scripts))
     }
 
     /// The keys that clients have changed since the last call.
@@ -147,7 +152,7 @@ impl<'a> Lease<'a> {
                 self.scope.migration.replica.status().members.into_iter().map(|it| it.name);
             let members: Vec<String> = members.filter(|name| !self.is_ignored(name)).collect();
             let texts: Vec<String> =
-                self.ask(scripts::confirmations(self.prefix(), self.id, &members)).await?;
+                self.ask(scripts::reports(self.prefix(), self.id, "node", &members)).await?;
             let mut confirmed = Confirmations::new();
             let mut silent = Vec::new();
             for (member, text) in members.into_iter().zip(&texts) {
@@ -187,6 +192,11 @@ impl<'a> Lease<'a> {
                 }
             }
         }
+    }
+
+    async fn reports(&self, topic: &str, confirmed: &Confirmations) -> Result<Vec<String>, String> {
+        let nodes: Vec<String> = confirmed.keys().cloned().collect();
+        self.ask(scripts::reports(self.prefix(), self.id, topic, &nodes)).await
     }
 
     fn prefix(&self) -> &str {

@@ -1,18 +1,38 @@
-//! Which keys have moved. A move in leaves its ledger in the Redis, so that a move back can tell
-//! ended sessions from keys that the cluster never had.
+//! Which keys have moved, and their state at that time. A move in leaves its ledger in the Redis. So a
+//! move back can tell ended sessions from keys that the cluster never had, and sees which keys have
+//! changed in the Redis.
+//!
+//! A stored ledger is a list of words of 8 bytes. A later entry for a key replaces an earlier one.
+//!
+//! ```text
+//! FINGERPRINT                               the key has moved; its state is not known
+//! "+stamped" FINGERPRINT DIGEST EXPIRY      the key has moved, and had this stamp
+//! "-stamped" !FINGERPRINT DIGEST EXPIRY     the key has stayed behind, and had this stamp
+//! ```
+//!
+//! Release 0.3.0 writes only the first form, and takes every word for the fingerprint of a key that
+//! has moved. That is why the last form inverts the bits of its fingerprint.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
 
+use super::stamp::Stamp;
 use super::summary::Group;
+use super::verdict::History;
+
+const MOVED: [u8; 8] = *b"+stamped";
+const LEFT_BEHIND: [u8; 8] = *b"-stamped";
 
 /// Stands for a database and a name. Redis stores these, so the hash must never change.
-type Fingerprint = [u8; 8];
+type Fingerprint = u64;
 
-/// A set of keys.
+/// A set of keys, and the stamps of these and other keys.
 #[derive(Default)]
-pub(super) struct Ledger(BTreeSet<Fingerprint>);
+pub(super) struct Ledger {
+    keys: BTreeSet<Fingerprint>,
+    stamps: BTreeMap<Fingerprint, Stamp>,
+}
 
 /// The keys of the target that a move may delete if the source lacks them.
 pub(super) enum Deletable {
@@ -28,28 +48,77 @@ pub(super) enum Deletable {
 
 impl Ledger {
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
-        Self(bytes.as_chunks().0.iter().copied().collect())
+        let mut ledger = Self::default();
+        let mut words: &[[u8; 8]] = bytes.as_chunks().0;
+        loop {
+            match words {
+                [mark @ (MOVED | LEFT_BEHIND), key, digest, expiry, rest @ ..] => {
+                    let key = u64::from_be_bytes(*key);
+                    let stamp = Stamp { digest: *digest, expiry_ms: i64::from_be_bytes(*expiry) };
+                    if *mark == MOVED {
+                        ledger.keys.insert(key);
+                        ledger.stamps.insert(key, stamp);
+                    } else {
+                        ledger.stamps.insert(!key, stamp);
+                    }
+                    words = rest;
+                }
+                [key, rest @ ..] => {
+                    let key = u64::from_be_bytes(*key);
+                    ledger.keys.insert(key);
+                    ledger.stamps.remove(&key);
+                    words = rest;
+                }
+                [] => return ledger,
+            }
+        }
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        self.0.iter().flatten().copied().collect()
+        let mut bytes = Vec::new();
+        for key in &self.keys {
+            if !self.stamps.contains_key(key) {
+                bytes.extend(key.to_be_bytes());
+            }
+        }
+        for (&key, &stamp) in &self.stamps {
+            if self.keys.contains(&key) {
+                bytes.extend(encode(MOVED, key, stamp));
+            } else if !stamp.is_absent() {
+                bytes.extend(encode(LEFT_BEHIND, !key, stamp));
+            }
+        }
+        bytes
+    }
+
+    /// What a stored ledger gains when a move writes this key.
+    pub(super) fn entry(database: u8, name: &[u8], stamp: Stamp) -> Vec<u8> {
+        encode(MOVED, fingerprint(database, name), stamp)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.keys.is_empty()
     }
 
     pub(super) fn contains(&self, database: u8, name: &[u8]) -> bool {
-        self.0.contains(&fingerprint(database, name))
+        self.keys.contains(&fingerprint(database, name))
     }
 
-    /// Returns false if the ledger has the key already.
-    pub(super) fn insert(&mut self, database: u8, name: &[u8]) -> bool {
-        self.0.insert(fingerprint(database, name))
+    pub(super) fn insert(&mut self, database: u8, name: &[u8]) {
+        self.keys.insert(fingerprint(database, name));
     }
 
+    /// The stamp stays.
     pub(super) fn remove(&mut self, database: u8, name: &[u8]) {
-        self.0.remove(&fingerprint(database, name));
+        self.keys.remove(&fingerprint(database, name));
+    }
+
+    pub(super) fn stamp(&self, database: u8, name: &[u8]) -> Option<Stamp> {
+        self.stamps.get(&fingerprint(database, name)).copied()
+    }
+
+    pub(super) fn set_stamp(&mut self, database: u8, name: &[u8], stamp: Stamp) {
+        self.stamps.insert(fingerprint(database, name), stamp);
     }
 }
 
@@ -61,11 +130,24 @@ impl Deletable {
             Self::Groups(groups) => groups.contains(&Group::of(database, name)),
         }
     }
+
+    pub(super) fn history(&self, database: u8, name: &[u8]) -> History {
+        let Self::Moved(ledger) = self else { return History::NoLedger };
+        match ledger.stamp(database, name) {
+            Some(stamp) => History::Stamped(stamp),
+            None if ledger.contains(database, name) => History::Moved,
+            None => History::NeverMoved,
+        }
+    }
 }
 
 fn fingerprint(database: u8, name: &[u8]) -> Fingerprint {
     let hash = Sha256::new().chain_update([database]).chain_update(name).finalize();
-    *hash.first_chunk().expect("a hash is longer than a fingerprint")
+    u64::from_be_bytes(*hash.first_chunk().expect("a hash is longer than a fingerprint"))
+}
+
+fn encode(mark: [u8; 8], key: Fingerprint, stamp: Stamp) -> Vec<u8> {
+    [mark, key.to_be_bytes(), stamp.digest, stamp.expiry_ms.to_be_bytes()].concat()
 }
 
 #[cfg(test)]
@@ -77,5 +159,31 @@ mod tests {
         let ledger = Ledger::from_bytes(&0xb9dd_a208_fa75_8b2a_u64.to_be_bytes());
         assert!(ledger.contains(3, b"sess:1"));
         assert!(!ledger.contains(0, b"sess:1"));
+    }
+
+    const STAMP: Stamp = Stamp { digest: *b"a digest", expiry_ms: 258 };
+
+    #[test]
+    fn a_stored_stamp_stays_readable_until_a_later_entry_replaces_it() {
+        let key = b"\xb9\xdd\xa2\x08\xfa\x75\x8b\x2a";
+        let stored = [&b"+stamped"[..], key, b"a digest\0\0\0\0\0\0\x01\x02"].concat();
+        assert_eq!(Ledger::entry(3, b"sess:1", STAMP), stored);
+        assert_eq!(Ledger::from_bytes(&stored).stamp(3, b"sess:1"), Some(STAMP));
+        let extended = Ledger::from_bytes(&[&stored[..], key].concat());
+        assert!(extended.contains(3, b"sess:1") && extended.stamp(3, b"sess:1").is_none());
+    }
+
+    #[test]
+    fn the_release_before_finds_only_the_keys_that_have_moved() {
+        let mut ledger = Ledger::default();
+        ledger.insert(0, b"moved");
+        ledger.set_stamp(0, b"moved", STAMP);
+        ledger.set_stamp(0, b"left", STAMP);
+        let bytes = ledger.to_bytes();
+        let words: &[[u8; 8]] = bytes.as_chunks().0;
+        assert!(words.contains(&fingerprint(0, b"moved").to_be_bytes()));
+        assert!(!words.contains(&fingerprint(0, b"left").to_be_bytes()));
+        let read = Ledger::from_bytes(&bytes);
+        assert!(read.keys == ledger.keys && read.stamps == ledger.stamps);
     }
 }

@@ -17,6 +17,7 @@
 //! ```text
 //! every node   proxy        runs a client's command on the side that has the keys
 //!              usage        which prefixes those commands name
+//!              rehearsal    what their scripts need, and the port lacks
 //!              participant  learns the phase, and confirms the steps of a move
 //!              agreement    stops a port whose setting contradicts that of the others
 //! one node     control      the command that starts a move, and its client
@@ -24,9 +25,10 @@
 //!              lease        the move in Redis: confirmations, changes, cutovers
 //!              plan         what would move, stay and be deleted; asks clients and room
 //!              copy         copies, verifies, and takes back
+//!              write_back   replaces keys in the Redis, if their verdict allows that
 //! keys         scope        the two sides, and the selected keys
-//!              store        reads and writes whole keys (content) on either side
-//!              ledger       which keys have moved
+//!              store        reads whole keys (content) on either side, and writes them to the cluster
+//!              ledger       which keys have moved, and in which state (stamp)
 //!              summary      describes keys without their names
 //! the Redis    upstream     connections (stream), and their errors
 //!              scripts      what is stored there, and the scripts that change it
@@ -43,14 +45,18 @@ mod mover;
 mod participant;
 mod plan;
 mod proxy;
+mod rehearsal;
 mod room;
 mod scope;
 mod scripts;
+mod stamp;
 mod store;
 mod stream;
 mod summary;
 mod upstream;
 mod usage;
+mod verdict;
+mod write_back;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,10 +68,11 @@ use replica::{PeerStatus, Replica};
 use tokio::sync::{RwLock, broadcast, watch};
 
 pub(crate) use agreement::{Agreement, guard, watch_other_ports};
-pub(crate) use control::Control;
+pub(crate) use control::{Control, connect};
 pub use control::{Move, request_move};
 pub(crate) use participant::participate;
 pub(crate) use proxy::{Call, changes, route};
+use rehearsal::Rehearsal;
 pub use upstream::Upstream;
 use usage::Usage;
 
@@ -97,8 +104,10 @@ pub(crate) struct Migration {
     gate: RwLock<()>,
     /// Keys that this node has changed during a move back, as [`scripts::change`] encodes them.
     unsent_changes: Mutex<BTreeSet<Vec<u8>>>,
-    /// The keys of the commands that this node has forwarded.
+    /// The keys of the commands of this node's clients.
     usage: Mutex<Usage>,
+    /// The scripts that this node has forwarded.
+    rehearsal: Rehearsal,
     /// How often `unsent_changes` has overflowed.
     overflows: AtomicU64,
     /// The messages of the side that has the keys.
@@ -138,6 +147,7 @@ impl Migration {
             gate: RwLock::default(),
             unsent_changes: Mutex::default(),
             usage: Mutex::default(),
+            rehearsal: Rehearsal::default(),
             overflows: AtomicU64::new(0),
             messages: broadcast::Sender::new(MESSAGES_WAITING_MAX),
         }

@@ -52,7 +52,7 @@ pub(super) async fn run(
     let transfers = Box::new(migration.upstream.with_own_connections());
     let scope = Scope::new(shared, migration, request, progress, &transfers, &id);
     let outcome = tokio::select! {
-        outcome = run_steps(shared, &scope, &id).boxed() => outcome,
+        outcome = run_steps(shared, &scope).boxed() => outcome,
         never = transfers.keep_connections() => match never {},
         never = progress.keep_reporting() => match never {},
     };
@@ -64,7 +64,7 @@ pub(super) async fn run(
     outcome
 }
 
-async fn run_steps(shared: &Shared, scope: &Scope<'_>, id: &str) -> Result<String, String> {
+async fn run_steps(shared: &Shared, scope: &Scope<'_>) -> Result<String, String> {
     let Scope { migration, request, progress, .. } = *scope;
     let known = timeout(NODES_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
     known.map_err(|_| "this node has not joined its cluster; wait until it is ready")?;
@@ -75,7 +75,7 @@ async fn run_steps(shared: &Shared, scope: &Scope<'_>, id: &str) -> Result<Strin
         return Ok(nothing_to_move(scope).await);
     }
     let clients = progress.unless_interrupted(inspect_redis(scope).boxed()).await?;
-    let Some(lease) = progress.unless_interrupted(Lease::take(scope, id).boxed()).await? else {
+    let Some(lease) = progress.unless_interrupted(Lease::take(scope).boxed()).await? else {
         return Ok(nothing_to_move(scope).await);
     };
     let planning = lease.hold(make_plan(scope, &lease, clients).boxed());
@@ -98,29 +98,35 @@ async fn run_steps(shared: &Shared, scope: &Scope<'_>, id: &str) -> Result<Strin
     }
 }
 
-/// The checks that need no lease. Returns the other clients of the Redis, for a move in.
-async fn inspect_redis(scope: &Scope<'_>) -> Result<Option<OtherClients>, String> {
+/// The checks that need no lease. Returns the other clients of the Redis.
+async fn inspect_redis(scope: &Scope<'_>) -> Result<OtherClients, String> {
     scope.migration.upstream.check().await?;
-    if scope.request.to == Side::Redis {
-        return Ok(None);
-    }
-    Ok(Some(OtherClients::watch(scope).await))
+    Ok(OtherClients::watch(scope).await)
 }
 
 /// Prints the plan, and fails with everything that speaks against it.
 async fn make_plan(
     scope: &Scope<'_>,
     lease: &Lease<'_>,
-    clients: Option<OtherClients>,
+    clients: OtherClients,
 ) -> Result<(Plan, Confirmations), String> {
     scope.progress.set("waiting for all nodes".to_owned());
     let confirmed = lease.confirmations("", Instant::now() + NODES_TIMEOUT).await??;
-    let plan = Plan::make(scope, lease.phase, lease.usage(&confirmed).await?).await?;
+    let usage = lease.usage(&confirmed).await?;
+    // The flag says that there are other clients, which a watch may miss. With neither a sign of
+    // them nor a command through a node, all keys move: a move back will not harm foreign ones.
+    if scope.request.ignores_clients && (clients.are_present() || !usage.is_empty()) {
+        scope.select_used_groups(&usage);
+    }
+    let plan = Plan::make(scope, lease.phase, usage, clients.groups()).await?;
     let mut lines = plan.lines(scope.request);
     let mut obstacles = plan.obstacles(scope.request);
-    if let Some(clients) = clients {
-        lines.push(clients.line());
+    lines.push(clients.line());
+    if scope.request.to == Side::Cluster {
         obstacles.extend(clients.obstacle(scope, &plan.usage));
+        let scripts = lease.scripts(&confirmed).await?;
+        lines.extend(scripts.lines());
+        obstacles.extend(scripts.obstacle());
     }
     scope.progress.print(lines).await;
     if obstacles.is_empty() {
@@ -193,6 +199,13 @@ impl Mover<'_> {
                         missing; repeat the command"
                 .to_owned());
         }
+        if self.scope.request.to == Side::Cluster {
+            // A script may have run for the first time during the copy.
+            let scripts = self.lease.scripts(&at_last).await?;
+            if let Some(obstacle) = scripts.obstacle() {
+                return Err(format!("{}\n{obstacle}", scripts.lines().join("\n")));
+            }
+        }
         while self.copy_changes().await? > 0 {
             if Instant::now() >= end {
                 return Ok(Err(TOO_BUSY.to_owned()));
@@ -238,7 +251,7 @@ impl Mover<'_> {
         if request.to == Side::Cluster {
             // Only now, because a full Redis may evict sessions to make room for it.
             let redis = self.scope.transfers;
-            let write = scripts::write_ledger(&redis.prefix, phase, &self.copier.written);
+            let write = scripts::write_ledger(&redis.prefix, phase, &self.copier.moved_in);
             if let Err(problem) = redis.ask::<()>(0, write, BATCH_TIMEOUT).await {
                 lines.push(format!("a move back will not know which keys have moved: {problem}"));
             }
@@ -250,14 +263,14 @@ impl Mover<'_> {
     }
 
     /// Removes the copied keys after a failure, and says whether that has worked.
-    async fn take_back(&self) -> &'static str {
+    async fn take_back(&mut self) -> &'static str {
         let Self { lease, copier, .. } = self;
         let undo = async {
             lease.end_cutover().await?;
             copier.undo().await
         };
         match lease.hold(undo.boxed()).await {
-            Ok(()) => "the keys have not moved, and what was copied is removed again",
+            Ok(()) => "the keys have not moved, and what the move has added is removed again",
             Err(_) => "what was copied could not be removed; the next move replaces or removes it",
         }
     }

@@ -62,8 +62,8 @@ struct Participant<'a> {
     /// No command is running that began before this node knew of this step.
     step: Step,
     cutover: Option<RwLockWriteGuard<'a, ()>>,
-    /// The id of the last move that has got the usage of this node.
-    usage_sent_to: String,
+    /// The last step that has got the reports of this node.
+    reported: Step,
 }
 
 async fn poll_redis(migration: Arc<Migration>) {
@@ -71,7 +71,7 @@ async fn poll_redis(migration: Arc<Migration>) {
         migration: &migration,
         step: Step::default(),
         cutover: None,
-        usage_sent_to: String::new(),
+        reported: Step::default(),
     };
     let mut logged = None;
     loop {
@@ -103,20 +103,23 @@ impl Participant<'_> {
         let migration = self.migration;
         let (changes, confirmation) = self.take_report();
         let mut usage = String::new();
-        if !self.step.id.is_empty() && self.usage_sent_to != self.step.id {
+        let mut rehearsal = String::new();
+        if !self.step.id.is_empty() && self.reported != self.step {
             usage = migration.usage.lock().to_report();
+            rehearsal = migration.rehearsal.to_report();
         }
         let poll = scripts::poll(
             &migration.upstream.prefix,
             migration.replica.name(),
             &confirmation,
             &usage,
+            &rehearsal,
             &changes,
         );
         let polled = migration.upstream.ask(0, poll, ANSWER_TIMEOUT).await;
         let (phase, id, cutover) = polled.inspect_err(|_| migration.note_changes(changes))?;
         migration.handle_phase(phase);
-        self.usage_sent_to.clone_from(&self.step.id);
+        self.reported.clone_from(&self.step);
         Ok(Step { id, cutover })
     }
 

@@ -1,5 +1,7 @@
 //! Finds out what a move would copy, leave and delete, and what speaks against it. It only reads.
 
+use std::collections::BTreeSet;
+
 use keyspace::{Key, Kind};
 use resp::{ARGUMENTS_MAX, DATABASES};
 
@@ -11,6 +13,7 @@ use super::scope::{Pages, Scope};
 use super::store::BATCH_TIMEOUT;
 use super::summary::{Group, Summary};
 use super::usage::Usage;
+use super::verdict::{Evidence, Verdict};
 use super::{Side, scripts};
 
 pub(super) const TOO_LARGE_TITLE: &str = "left behind, because they are too large for the port";
@@ -21,6 +24,14 @@ pub(super) const TOO_LARGE: &str = "some keys are too large; leave them out with
 pub(super) const IN_USE: &str = "clients of the nodes use keys that would stay behind; correct \
     --match or --database, or add --accept-loss if these keys hold no sessions";
 
+pub(super) const CONFLICT_TITLE: &str =
+    "different on the two sides, and a client may have changed them in the Redis";
+
+pub(super) const CONFLICT: &str = "a move replaces no key that has changed in the Redis; point \
+    instances that use it directly at their nodes; then delete these keys in the Redis, so that \
+    those of the nodes count, or add --accept-loss, which keeps those of the Redis and may undo \
+    logouts";
+
 /// Says that the cluster was empty when a first move in began, so that what a crash of that move has
 /// left is known to be copies. No client can select this database.
 pub(super) const ONLY_COPIES: Key<'static> = Key { database: DATABASES, name: b"only copies" };
@@ -29,6 +40,10 @@ pub(super) struct Plan {
     /// The phase before the move.
     pub(super) phase: u64,
     pub(super) usage: Usage,
+    /// The prefixes that other clients of the Redis use.
+    foreign_groups: BTreeSet<Group>,
+    /// The move selects only the prefixes that clients of the nodes use.
+    selects_used_groups: bool,
     pub(super) room: Room,
     pub(super) deletable: Deletable,
     pub(super) keys: Inventory,
@@ -63,13 +78,40 @@ pub(super) struct Inventory {
     foreign: Summary,
     /// They have moved in and ended, and stay in the Redis because they are not selected.
     revived: Summary,
+    /// These three stay as they are in the Redis, for their [`Verdict`].
+    newer_in_redis: Summary,
+    conflicting: Summary,
+    undecided: Summary,
+}
+
+impl Inventory {
+    pub(super) fn withheld_keys(&self) -> u64 {
+        self.conflicting.keys() + self.undecided.keys()
+    }
+
+    /// `None` unless the Redis keeps a key that differs from that of the nodes.
+    const fn kept_for(&mut self, verdict: Verdict) -> Option<&mut Summary> {
+        match verdict {
+            Verdict::Replace | Verdict::Equal => None,
+            Verdict::NewerInRedis => Some(&mut self.newer_in_redis),
+            Verdict::Conflict => Some(&mut self.conflicting),
+            Verdict::Undecided => Some(&mut self.undecided),
+        }
+    }
 }
 
 impl Plan {
-    pub(super) async fn make(scope: &Scope<'_>, phase: u64, usage: Usage) -> Result<Self, String> {
+    pub(super) async fn make(
+        scope: &Scope<'_>,
+        phase: u64,
+        usage: Usage,
+        foreign_groups: BTreeSet<Group>,
+    ) -> Result<Self, String> {
         let mut plan = Self {
             phase,
             usage,
+            foreign_groups,
+            selects_used_groups: scope.selects_used_groups(),
             room: Room::of_target(scope).await?,
             deletable: deletable(scope, phase).await?,
             keys: Inventory::default(),
@@ -117,8 +159,18 @@ impl Plan {
             keys.stale.lines(stale),
             keys.foreign.lines(foreign),
             keys.revived.lines("kept in the Redis, although they have moved in and ended since"),
+            keys.newer_in_redis.lines("kept as they are in the Redis, where others change them"),
+            keys.conflicting.lines(CONFLICT_TITLE),
+            keys.undecided.lines(
+                "different on the two sides, and no client of the nodes has used their prefix",
+            ),
         ]
         .concat();
+        if self.selects_used_groups && !keys.left_unused.is_empty() {
+            let hint = "beside other clients, only the prefixes move that clients of the nodes have \
+                        used since their start; to choose the keys yourself, use --match";
+            lines.push(hint.to_owned());
+        }
         if keys.moving.is_empty() {
             lines.insert(0, "to move: no keys".to_owned());
         }
@@ -133,6 +185,11 @@ impl Plan {
     /// Why the move must not begin, each with its remedy.
     pub(super) fn obstacles(&self, request: &Move) -> Vec<String> {
         let mut obstacles = if request.accepts_loss { Vec::new() } else { self.losses() };
+        if self.selects_used_groups && !self.keys.left_unused.is_empty() && !self.knows_usage() {
+            let obstacle = "the nodes cannot tell which keys belong to your application; let it \
+                            serve a signed-in user first, or name its keys with --match";
+            obstacles.push(obstacle.to_owned());
+        }
         if !self.keys.unwritable.is_empty() {
             let obstacle = "the user of the Redis may not write some keys; allow it their prefix";
             obstacles.push(obstacle.to_owned());
@@ -151,7 +208,7 @@ impl Plan {
         let mut losses = Vec::new();
         if !keys.left_in_use.is_empty() {
             losses.push(IN_USE);
-        } else if !keys.left_unused.is_empty() && !self.knows_usage() {
+        } else if !keys.left_unused.is_empty() && !self.knows_usage() && !self.selects_used_groups {
             losses.push(if self.usage.is_complete() {
                 "keys would stay behind, and no client of the nodes has used the keys to move; \
                  correct --match or --database, let the application serve a signed-in user first, \
@@ -184,6 +241,16 @@ impl Plan {
                  --accept-loss if these keys hold no sessions",
             );
         }
+        if !keys.conflicting.is_empty() {
+            losses.push(CONFLICT);
+        }
+        if !keys.undecided.is_empty() {
+            losses.push(
+                "some keys differ that may belong to another application; if they belong to yours, \
+                 name all its keys with --match; add --accept-loss to keep the others as they are \
+                 in the Redis",
+            );
+        }
         if !keys.stale.is_empty() && matches!(self.deletable, Deletable::Selected) {
             losses.push(
                 "the nodes have keys from before resp.move_from; remove that setting to serve them \
@@ -191,6 +258,36 @@ impl Plan {
             );
         }
         losses.into_iter().map(str::to_owned).chain(self.judge_room().err()).collect()
+    }
+
+    /// For a move back.
+    pub(super) fn evidence(&self, scope: &Scope<'_>, key: Key<'_>) -> Evidence {
+        let group = Group::of(key.database, key.name);
+        Evidence {
+            history: self.deletable.history(key.database, key.name),
+            is_used: self.usage.contains(&group),
+            is_named: scope.is_named(key.name),
+            is_used_by_others: self.foreign_groups.contains(&group),
+        }
+    }
+
+    /// A move in may replace every key of the nodes, because no client sees these keys.
+    async fn verdicts(
+        &self,
+        scope: &Scope<'_>,
+        database: u8,
+        names: &[Vec<u8>],
+    ) -> Result<Vec<Verdict>, String> {
+        if scope.request.to == Side::Cluster {
+            return Ok(vec![Verdict::Replace; names.len()]);
+        }
+        let in_nodes = scope.source.read(database, names).await?;
+        let in_redis = scope.target.read(database, names).await?;
+        let mut verdicts = Vec::new();
+        for ((name, ours), theirs) in names.iter().zip(&in_nodes).zip(&in_redis) {
+            verdicts.push(self.evidence(scope, Key { database, name }).judge(ours, theirs));
+        }
+        Ok(verdicts)
     }
 
     const fn knows_usage(&self) -> bool {
@@ -213,9 +310,10 @@ impl Plan {
         while let Some((database, names)) = pages.next().await? {
             surveyed += names.len();
             let shapes = scope.source.shapes(database, &names).await?;
+            let verdicts = self.verdicts(scope, database, &names).await?;
             let mut moving = Vec::new();
-            for (name, shape) in names.into_iter().zip(shapes) {
-                if self.classify(scope, Key { database, name: &name }, &shape) {
+            for ((name, shape), verdict) in names.into_iter().zip(shapes).zip(verdicts) {
+                if self.classify(scope, Key { database, name: &name }, &shape, verdict) {
                     moving.push(name);
                 }
             }
@@ -231,11 +329,18 @@ impl Plan {
     }
 
     /// Counts a key of the source. Returns true if it is to move.
-    fn classify(&mut self, scope: &Scope<'_>, key: Key<'_>, shape: &Shape) -> bool {
+    fn classify(
+        &mut self,
+        scope: &Scope<'_>,
+        key: Key<'_>,
+        shape: &Shape,
+        verdict: Verdict,
+    ) -> bool {
         let Key { database, name } = key;
         let group = Group::of(database, name);
-        // The nodes have no other clients than those of their ports.
-        let is_used = scope.request.to == Side::Redis || self.usage.contains(&group);
+        // Only clients of the nodes can have given the nodes what the Redis lacks.
+        let is_newer_in_nodes = scope.request.to == Side::Redis && verdict == Verdict::Replace;
+        let is_used = is_newer_in_nodes || self.usage.contains(&group);
         let keys = &mut self.keys;
         let staying = if shape.kind == ABSENT {
             return false;
@@ -243,6 +348,8 @@ impl Plan {
             &mut keys.other_types
         } else if scope.is_discarded(name, &shape.kind) {
             &mut keys.discarded
+        } else if let Some(kept) = keys.kept_for(verdict) {
+            kept
         } else if shape.kind == FORBIDDEN || !scope.is_selected(database, name) {
             if is_used { &mut keys.left_in_use } else { &mut keys.left_unused }
         } else if scope.request.to == Side::Cluster && is_too_large(scope, key, shape) {
@@ -266,18 +373,23 @@ impl Plan {
         while let Some((database, names)) = pages.next().await? {
             self.count_revived(scope, database, &names).await?;
             let names = scope.surplus(database, names, &self.deletable).await?;
-            for (name, shape) in names.iter().zip(scope.target.shapes(database, &names).await?) {
+            let shapes = scope.target.shapes(database, &names).await?;
+            let mut ended = Vec::new();
+            for (name, shape) in names.into_iter().zip(shapes) {
                 if !TYPES.contains(&&*shape.kind) {
                     continue;
                 }
-                if self.deletable.contains(database, name) {
-                    self.has_doubtful_stale |= matches!(self.deletable, Deletable::Groups(_))
-                        && !is_recognizable(scope, &Group::of(database, name));
-                    self.keys.stale.add(database, name, &shape);
-                    self.freed_bytes += self.room.cost(name, &shape);
-                } else if !scope.is_discarded(name, &shape.kind) {
-                    self.keys.foreign.add(database, name, &shape);
+                if self.deletable.contains(database, &name) {
+                    ended.push((name, shape));
+                } else if !scope.is_discarded(&name, &shape.kind) {
+                    self.keys.foreign.add(database, &name, &shape);
                 }
+            }
+            for (name, shape) in self.without_kept(scope, database, ended).await? {
+                self.has_doubtful_stale |= matches!(self.deletable, Deletable::Groups(_))
+                    && !is_recognizable(scope, &Group::of(database, &name));
+                self.keys.stale.add(database, &name, &shape);
+                self.freed_bytes += self.room.cost(&name, &shape);
             }
         }
         Ok(())
@@ -294,12 +406,35 @@ impl Plan {
         names.retain(|name| !scope.is_selected(database, name) && ledger.contains(database, name));
         let in_source = scope.source.types(database, &names).await?;
         let in_target = scope.target.shapes(database, &names).await?;
-        for ((name, kind), shape) in names.iter().zip(in_source).zip(in_target) {
+        let mut ended = Vec::new();
+        for ((name, kind), shape) in names.into_iter().zip(in_source).zip(in_target) {
             if kind == ABSENT && shape.kind != ABSENT {
-                self.keys.revived.add(database, name, &shape);
+                ended.push((name, shape));
             }
         }
+        for (name, shape) in self.without_kept(scope, database, ended).await? {
+            self.keys.revived.add(database, &name, &shape);
+        }
         Ok(())
+    }
+
+    /// Counts the keys of the target that stay for their verdict, and returns the others.
+    async fn without_kept(
+        &mut self,
+        scope: &Scope<'_>,
+        database: u8,
+        keys: Vec<(Vec<u8>, Shape)>,
+    ) -> Result<Vec<(Vec<u8>, Shape)>, String> {
+        let names: Vec<Vec<u8>> = keys.iter().map(|(name, _)| name.clone()).collect();
+        let verdicts = self.verdicts(scope, database, &names).await?;
+        let mut others = Vec::new();
+        for ((name, shape), verdict) in keys.into_iter().zip(verdicts) {
+            match self.keys.kept_for(verdict) {
+                Some(kept) => kept.add(database, &name, &shape),
+                None => others.push((name, shape)),
+            }
+        }
+        Ok(others)
     }
 }
 

@@ -16,6 +16,7 @@ use super::summary::Group;
 use super::upstream::{ANSWER_TIMEOUT, is_from_replica};
 use super::{Migration, Side, scripts};
 use crate::refusals::{Effect, Refusal};
+use crate::scripts::ScriptError;
 use crate::server::Shared;
 
 /// A command for keys, as the client has sent it and as it was understood.
@@ -52,6 +53,9 @@ async fn run(
         known.map_err(|_| Refusal::Upstream(Effect::Nothing, reason.to_owned()))?;
     }
     let _running = migration.gate.read().await;
+    for name in call.names() {
+        migration.usage.lock().add(Group::of(call.database, name));
+    }
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
         && (migration.side() == Side::Redis || migration.state().is_moving)
     {
@@ -81,15 +85,21 @@ pub(crate) fn changes(database: u8, command: &Command) -> Vec<Vec<u8>> {
     command.changed_names().into_iter().map(|name| scripts::change(database, name)).collect()
 }
 
-/// `None` if the cluster must answer: it has the keys now, or the name is final and deleted.
+/// `None` if the cluster must answer, as when it has the keys now, or the name is final and deleted.
 async fn run_in_redis(
     shared: &Shared,
     migration: &Migration,
     call: &Call,
 ) -> Result<Option<Reply>, String> {
     let key = |name| Key { database: call.database, name };
-    for name in call.names() {
-        migration.usage.lock().add(Group::of(call.database, name));
+    // A client must send each script that the nodes lack, also if Redis knows the script.
+    if matches!(call.command, Command::Keyspace(KeyspaceCommand::ScriptExists(_))) {
+        return Ok(None);
+    }
+    if let Some(script) = call.command.script()
+        && migration.rehearsal.asks_for_text(shared, script).await
+    {
+        return Ok(Some(Reply::error(&ScriptError::Unknown)));
     }
     // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
     let deleted = call.deleted_names();
@@ -108,6 +118,9 @@ async fn run_in_redis(
         return Ok(None);
     }
     let reply = forward(migration, call, command_for_redis(shared, call).await).await?;
+    if let Some(reply) = &reply {
+        migration.rehearsal.note(shared, &call.command, reply).await;
+    }
     if let Some(key) = guarded
         && !call.command.changed_names().is_empty()
         && is_sealed().await

@@ -1,5 +1,7 @@
 //! What a move concerns: its two sides, and the keys that the operator has selected.
 
+use std::sync::OnceLock;
+
 use replica::keyspace::Keyspace;
 use resp::{DATABASES, Pattern};
 
@@ -7,11 +9,18 @@ use super::content::ABSENT;
 use super::control::{Move, Progress};
 use super::ledger::Deletable;
 use super::store::{BATCH_KEYS, Store};
+use super::summary::Group;
+use super::usage::Usage;
 use super::{Migration, Side, Upstream, scripts};
 use crate::server::{Patterns, Shared};
 
-/// What all steps of a move share. It never changes.
+/// ElastiCache keeps the time in this key, to measure the lag of its replicas.
+const ELASTICACHE_KEY: &[u8] = b"ElastiCacheMasterReplicationTimestamp";
+
+/// What all steps of a move share. It does not change once the plan has begun.
 pub(super) struct Scope<'a> {
+    /// Only the move with this id can write while it has the lease.
+    pub(super) id: &'a str,
     pub(super) request: &'a Move,
     pub(super) migration: &'a Migration,
     pub(super) keyspace: &'a Keyspace,
@@ -21,6 +30,8 @@ pub(super) struct Scope<'a> {
     pub(super) source: Store<'a>,
     pub(super) target: Store<'a>,
     patterns: Vec<Pattern>,
+    /// Takes the place of patterns in a move in beside other clients.
+    used_groups: OnceLock<Usage>,
     /// `resp.discard`
     discarded: &'a Patterns,
 }
@@ -45,13 +56,14 @@ impl<'a> Scope<'a> {
         transfers: &'a Upstream,
         id: &'a str,
     ) -> Self {
-        let redis = Store::Redis(transfers, id);
+        let redis = Store::Redis(transfers);
         let cluster = Store::Cluster(&shared.keyspace);
         let (source, target) = match request.to {
             Side::Cluster => (redis, cluster),
             Side::Redis => (cluster, redis),
         };
         Self {
+            id,
             request,
             migration,
             keyspace: &shared.keyspace,
@@ -60,14 +72,35 @@ impl<'a> Scope<'a> {
             source,
             target,
             patterns: request.patterns.iter().cloned().map(Pattern::new).collect(),
+            used_groups: OnceLock::new(),
             discarded: &shared.discarded,
         }
     }
 
     pub(super) fn is_selected(&self, database: u8, name: &[u8]) -> bool {
-        self.selects_database(database)
-            && !name.starts_with(scripts::PREFIX.as_bytes())
-            && (self.patterns.is_empty() || self.patterns.iter().any(|it| it.matches(name)))
+        if !self.selects_database(database) || is_housekeeping(name) {
+            return false;
+        }
+        match self.used_groups.get() {
+            Some(usage) => usage.contains(&Group::of(database, name)),
+            None => self.patterns.is_empty() || self.is_named(name),
+        }
+    }
+
+    /// True if a pattern of `--match` names the key.
+    pub(super) fn is_named(&self, name: &[u8]) -> bool {
+        self.patterns.iter().any(|pattern| pattern.matches(name))
+    }
+
+    /// Selects only the prefixes that clients of the nodes use, unless the operator has named keys.
+    pub(super) fn select_used_groups(&self, usage: &Usage) {
+        if self.patterns.is_empty() {
+            self.used_groups.get_or_init(|| usage.clone());
+        }
+    }
+
+    pub(super) fn selects_used_groups(&self) -> bool {
+        self.used_groups.get().is_some()
     }
 
     /// True if the port would store nothing in this key.
@@ -138,7 +171,7 @@ impl<'a> Pages<'a> {
                 && self.waiting.len() < BATCH_KEYS
             {
                 let (next, mut names) = self.store.scan(database, cursor).await?;
-                names.retain(|name| !name.starts_with(scripts::PREFIX.as_bytes()));
+                names.retain(|name| !is_housekeeping(name));
                 self.waiting.append(&mut names);
                 self.cursor = (next != 0).then_some(next);
             } else if self.waiting.is_empty() {
@@ -151,4 +184,9 @@ impl<'a> Pages<'a> {
         }
         Ok(None)
     }
+}
+
+/// True for the keys of a move and of the provider of the Redis. No move touches them.
+pub(super) fn is_housekeeping(name: &[u8]) -> bool {
+    name.starts_with(scripts::PREFIX.as_bytes()) || name == ELASTICACHE_KEY
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! replica-node:phase    the phase; absent before the first move
 //! replica-node:moved:N  while the cluster has the keys in phase N: the ledger of the move in
-//! replica-node:move     during a move: its id, and the confirmation and the usage of each node
+//! replica-node:move     during a move: its id, and the confirmation and the reports of each node
 //! replica-node:changed  during a move: keys to copy again, and "" so that a loss shows
 //! replica-node:cutover  during a cutover: its number
 //! ```
@@ -19,6 +19,7 @@ use std::time::Duration;
 use redis::Cmd;
 
 use super::ledger::Ledger;
+use super::stamp::READING_TOLERANCE_MS;
 
 /// Keys that begin like this never move.
 pub(super) const PREFIX: &str = "replica-node:";
@@ -42,18 +43,38 @@ macro_rules! script {
 
 /// A script that fails unless the move with this id is running. Its arguments begin at 2.
 macro_rules! script_of_move {
-    ($prefix:expr, $id:expr, $body:literal) => {{
+    ($prefix:expr, $id:expr, $($body:expr),+) => {{
         let mut command = script!(
             $prefix,
             "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
                 return redis.error_reply('MOVELOST the move has ended')
             end
             call('del', KEYS[1]) ",
-            $body
+            $($body),+
         );
         command.arg($id);
         command
     }};
+}
+
+/// Defines `read`, which returns the type, the time to live and the items of a key, and the time.
+macro_rules! define_read {
+    () => {
+        "local function read(name, bytes_max, items_max)
+            local kind, items = redis.pcall('type', name).ok or 'forbidden', {}
+            if kind == 'string' and call('strlen', name) <= bytes_max then
+                items = {call('get', name)}
+            elseif kind == 'hash' and call('hlen', name) <= items_max then
+                items = call('hgetall', name)
+            elseif kind == 'set' and call('scard', name) <= items_max then
+                items = call('smembers', name)
+            elseif kind == 'zset' and call('zcard', name) <= items_max then
+                items = call('zrange', name, 0, -1, 'withscores')
+            end
+            local ttl, time = #items > 0 and call('pttl', name) or -1, call('time')
+            return kind, ttl, items, time[1] * 1000 + math.floor(time[2] / 1000)
+        end "
+    };
 }
 
 /// How the set of changed keys names a key.
@@ -75,14 +96,15 @@ pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     command
 }
 
-/// Stores a node's confirmation, its changed keys and, unless that is empty, its usage, if a move is
-/// running. Returns the phase, the id of the move and the number of the cutover; the last two may be
-/// empty.
+/// Stores a node's confirmation, its changed keys and, unless they are empty, its reports, if a move
+/// is running. Returns the phase, the id of the move and the number of the cutover; the last two may
+/// be empty.
 pub(super) fn poll(
     prefix: &str,
     node: &str,
     confirmation: &str,
     usage: &str,
+    scripts: &str,
     changes: &[Vec<u8>],
 ) -> Cmd {
     let mut command = script!(
@@ -91,11 +113,12 @@ pub(super) fn poll(
         if call('exists', move, changed) < 2 then return {now, '', ''} end
         call('del', KEYS[1])
         if ARGV[3] ~= '' then call('hset', move, 'usage ' .. ARGV[1], ARGV[3]) end
-        for i = 4, #ARGV do call('sadd', changed, ARGV[i]) end
+        if ARGV[4] ~= '' then call('hset', move, 'scripts ' .. ARGV[1], ARGV[4]) end
+        for i = 5, #ARGV do call('sadd', changed, ARGV[i]) end
         call('hset', move, 'node ' .. ARGV[1], ARGV[2])
         return {now, call('hget', move, 'id'), call('get', cutover) or ''}"
     );
-    command.arg(node).arg(confirmation).arg(usage).arg(changes);
+    command.arg(node).arg(confirmation).arg(usage).arg(scripts).arg(changes);
     command
 }
 
@@ -126,29 +149,17 @@ pub(super) fn renew(prefix: &str, id: &str, lease: Duration) -> Cmd {
     command
 }
 
-/// Returns the confirmation of each of these nodes, which may be empty.
-pub(super) fn confirmations(prefix: &str, id: &str, nodes: &[String]) -> Cmd {
+/// Returns the `node` (the confirmation), the `usage` or the `scripts` of each of these nodes. The
+/// text is empty if a node has sent none.
+pub(super) fn reports(prefix: &str, id: &str, topic: &str, nodes: &[String]) -> Cmd {
     let mut command = script_of_move!(
         prefix,
         id,
         "local all = {}
-        for i = 2, #ARGV do all[i - 1] = call('hget', move, 'node ' .. ARGV[i]) or '' end
+        for i = 3, #ARGV do all[i - 2] = call('hget', move, ARGV[2] .. ' ' .. ARGV[i]) or '' end
         return all"
     );
-    command.arg(nodes);
-    command
-}
-
-/// Returns the usage of each of these nodes; empty for a node of an earlier release.
-pub(super) fn usages(prefix: &str, id: &str, nodes: &[String]) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        "local all = {}
-        for i = 2, #ARGV do all[i - 1] = call('hget', move, 'usage ' .. ARGV[i]) or '' end
-        return all"
-    );
-    command.arg(nodes);
+    command.arg(topic).arg(nodes);
     command
 }
 
@@ -238,14 +249,15 @@ pub(super) fn try_commands(prefix: &str) -> Cmd {
         "local refused = {}
         for _, command in ipairs({
             {'append', 1}, {'exists'}, {'get'}, {'hget', 1}, {'hgetall'}, {'hlen'}, {'hscan', 0},
-            {'hset', 1, 1}, {'pexpire', 1}, {'pttl'}, {'sadd', 1}, {'scard'}, {'set', 1},
-            {'smembers'}, {'srandmember'}, {'srem', 1}, {'strlen'}, {'type'}, {'zadd', 1, 1},
-            {'zcard'}, {'zrange', 0, 0}
+            {'hset', 1, 1}, {'pexpire', 1}, {'pexpireat', 1}, {'pttl'}, {'sadd', 1}, {'scard'},
+            {'set', 1}, {'smembers'}, {'srandmember'}, {'srem', 1}, {'strlen'}, {'type'},
+            {'zadd', 1, 1}, {'zcard'}, {'zrange', 0, 0}
         }) do
             call('del', KEYS[1])
             local reply = redis.pcall(command[1], KEYS[1], unpack(command, 2))
             if type(reply) == 'table' and reply.err then refused[#refused + 1] = command[1] end
         end
+        if redis.pcall('time').err then refused[#refused + 1] = 'time' end
         return refused"
     )
 }
@@ -278,8 +290,8 @@ pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
     command
 }
 
-/// Returns the type, the time to live and the items of each key. It returns no items of another
-/// type than those below, nor more than the limits allow.
+/// Returns the type, the time to live and the items of each key, and the time of its reading. It
+/// returns no items of a type that the port lacks, nor more than the limits allow.
 pub(super) fn read(
     prefix: &str,
     database: u8,
@@ -289,50 +301,55 @@ pub(super) fn read(
 ) -> Cmd {
     let mut command = script!(
         prefix,
+        define_read!(),
         "call('select', ARGV[1])
-        local bytes_max, items_max, keys = tonumber(ARGV[2]), tonumber(ARGV[3]), {}
-        for i = 4, #ARGV do
-            local name, items = ARGV[i], {}
-            local kind = redis.pcall('type', name).ok or 'forbidden'
-            if kind == 'string' and call('strlen', name) <= bytes_max then
-                items = {call('get', name)}
-            elseif kind == 'hash' and call('hlen', name) <= items_max then
-                items = call('hgetall', name)
-            elseif kind == 'set' and call('scard', name) <= items_max then
-                items = call('smembers', name)
-            elseif kind == 'zset' and call('zcard', name) <= items_max then
-                items = call('zrange', name, 0, -1, 'withscores')
-            end
-            keys[i - 3] = {kind, #items > 0 and call('pttl', name) or -1, items}
-        end
+        local keys = {}
+        for i = 4, #ARGV do keys[i - 3] = {read(ARGV[i], tonumber(ARGV[2]), tonumber(ARGV[3]))} end
         return keys"
     );
     command.arg(database).arg(bytes_max).arg(items_max).arg(names);
     command
 }
 
-/// Replaces keys. For each, add its name, type, time to live, number of items, and the items, as
-/// [`read`] returns them. A key without items is deleted.
-pub(super) fn write(prefix: &str, id: &str, database: u8) -> Cmd {
+/// Replaces keys, unless they have changed since the move has read them. Returns the names of the
+/// changed keys. A key that has vanished, as by its expiry, does not count as changed.
+///
+/// For each key, add: its name; the checksum and the expiry of the old key; the entry for the ledger;
+/// and the type, the expiry, the number of items and the items of the new key. A key without items
+/// is deleted. The entries let the next move tell these writes from those of other clients.
+pub(super) fn write(prefix: &str, id: &str, database: u8, phase: u64) -> Cmd {
     let mut command = script_of_move!(
         prefix,
         id,
-        "call('select', ARGV[2])
-        local at = 3
+        define_read!(),
+        r"call('select', ARGV[2])
+        local at, entries, refused = 5, {}, {}
         while at <= #ARGV do
-            local name, kind, ttl, last = ARGV[at], ARGV[at + 1], ARGV[at + 2], at + 3 + ARGV[at + 3]
-            call('del', name)
-            for i = at + 4, last, (kind == 'hash' or kind == 'zset') and 2 or 1 do
-                if kind == 'string' then call('set', name, ARGV[i])
-                elseif kind == 'hash' then call('hset', name, ARGV[i], ARGV[i + 1])
-                elseif kind == 'set' then call('sadd', name, ARGV[i])
-                else call('zadd', name, ARGV[i + 1], ARGV[i]) end
+            local name, checksum, old_expiry, entry, kind, expiry, count = unpack(ARGV, at, at + 6)
+            local last = at + 6 + count
+            local old_kind, ttl, items, now = read(name, math.huge, math.huge)
+            local is_unchanged = redis.sha1hex(old_kind .. table.concat(items, '\0')) == checksum
+                and math.abs((ttl < 0 and -1 or now + ttl) - old_expiry) <= tonumber(ARGV[4])
+            if is_unchanged or old_kind == 'none' then
+                call('del', name)
+                for i = at + 7, last, (kind == 'hash' or kind == 'zset') and 2 or 1 do
+                    if kind == 'string' then call('set', name, ARGV[i])
+                    elseif kind == 'hash' then call('hset', name, ARGV[i], ARGV[i + 1])
+                    elseif kind == 'set' then call('sadd', name, ARGV[i])
+                    else call('zadd', name, ARGV[i + 1], ARGV[i]) end
+                end
+                if expiry ~= '-1' then call('pexpireat', name, expiry) end
+                entries[#entries + 1] = entry
+            else
+                refused[#refused + 1] = name
             end
-            if ttl ~= '-1' then call('pexpire', name, ttl) end
             at = last + 1
-        end"
+        end
+        call('select', 0)
+        if call('exists', ARGV[3]) == 1 then call('append', ARGV[3], table.concat(entries)) end
+        return refused"
     );
-    command.arg(database);
+    command.arg(database).arg(ledger_name(prefix, phase)).arg(READING_TOLERANCE_MS);
     command
 }
 

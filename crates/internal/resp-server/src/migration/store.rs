@@ -1,4 +1,4 @@
-//! Reads and writes whole keys, in the Redis or in the cluster.
+//! Reads whole keys in the Redis or in the cluster, and writes them into the cluster.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -34,8 +34,7 @@ pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 pub(super) enum Store<'a> {
-    /// With the id of the move. Only a running move can write.
-    Redis(&'a Upstream, &'a str),
+    Redis(&'a Upstream),
     Cluster(&'a Keyspace),
 }
 
@@ -43,7 +42,7 @@ impl Store<'_> {
     /// The databases that may have keys, and how many, if that is known.
     pub(super) async fn databases(self) -> Result<BTreeMap<u64, Option<u64>>, String> {
         let redis = match self {
-            Self::Redis(redis, _) => redis,
+            Self::Redis(redis) => redis,
             Self::Cluster(keys) => {
                 let used = keys.used_databases().await;
                 return Ok(used.into_iter().map(|database| (database.into(), None)).collect());
@@ -66,7 +65,7 @@ impl Store<'_> {
         cursor: u64,
     ) -> Result<(u64, Vec<Vec<u8>>), String> {
         match self {
-            Self::Redis(redis, _) => {
+            Self::Redis(redis) => {
                 let mut command = redis::cmd("SCAN");
                 command.arg(cursor).arg("COUNT").arg(BATCH_KEYS);
                 redis.ask(database, command, BATCH_TIMEOUT).await
@@ -86,7 +85,7 @@ impl Store<'_> {
     ) -> Result<Vec<String>, String> {
         match self {
             _ if names.is_empty() => Ok(Vec::new()),
-            Self::Redis(redis, _) => {
+            Self::Redis(redis) => {
                 let mut commands = Pipeline::new();
                 for name in names {
                     commands.cmd("TYPE").arg(name);
@@ -120,7 +119,7 @@ impl Store<'_> {
     ) -> Result<Vec<Shape>, String> {
         match self {
             _ if names.is_empty() => Ok(Vec::new()),
-            Self::Redis(redis, _) => {
+            Self::Redis(redis) => {
                 let measure = scripts::measure(&redis.prefix, database, names);
                 let keys: Vec<(String, usize, usize)> =
                     redis.ask(0, measure, BATCH_TIMEOUT).await?;
@@ -142,14 +141,17 @@ impl Store<'_> {
     ) -> Result<Vec<Content>, String> {
         match self {
             _ if names.is_empty() => Ok(Vec::new()),
-            Self::Redis(redis, _) => {
+            Self::Redis(redis) => {
                 // No client could write more with one command.
                 let read =
                     scripts::read(&redis.prefix, database, names, COMMAND_BYTES_MAX, ARGUMENTS_MAX);
-                let keys: Vec<(String, i64, Vec<Vec<u8>>)> =
+                let keys: Vec<(String, i64, Vec<Vec<u8>>, i64)> =
                     redis.ask(0, read, BATCH_TIMEOUT).await?;
-                let content = |(kind, ttl_ms, items)| Content { kind, ttl_ms, items };
-                Ok(keys.into_iter().map(content).collect())
+                let mut contents = Vec::new();
+                for (kind, ttl_ms, items, redis_clock_ms) in keys {
+                    contents.push(Content { kind, ttl_ms, items, redis_clock_ms });
+                }
+                Ok(contents)
             }
             Self::Cluster(keys) => {
                 for_each_key(names.len(), |at| read_key(keys, Key { database, name: &names[at] }))
@@ -157,42 +159,24 @@ impl Store<'_> {
             }
         }
     }
+}
 
-    pub(super) async fn delete(self, database: u8, names: &[Vec<u8>]) -> Result<(), String> {
-        let contents: Vec<Content> = names.iter().map(|_| Content::absent()).collect();
-        self.write(database, names, &contents).await.map(drop)
-    }
-
-    /// Replaces keys, and deletes those without items. Returns for each whether it fits.
-    pub(super) async fn write(
-        self,
-        database: u8,
-        names: &[Vec<u8>],
-        contents: &[Content],
-    ) -> Result<Vec<bool>, String> {
-        match self {
-            _ if names.is_empty() => Ok(Vec::new()),
-            Self::Redis(redis, id) => {
-                let mut write = scripts::write(&redis.prefix, id, database);
-                for (name, Content { kind, ttl_ms, items }) in names.iter().zip(contents) {
-                    write.arg(name).arg(kind).arg(ttl_ms).arg(items.len()).arg(items);
-                }
-                redis.ask::<()>(0, write, BATCH_TIMEOUT).await?;
-                Ok(vec![true; names.len()])
-            }
-            Self::Cluster(keys) => {
-                let write = |at: usize| async move {
-                    let key = Key { database, name: &names[at] };
-                    match write_key(keys, key, &contents[at]).await {
-                        // A part of a key, or its earlier value, would be worse than none.
-                        Err(KeyspaceError::TooLarge(_)) => keys.discard(key).await.map(|()| false),
-                        written => written.map(|()| true),
-                    }
-                };
-                for_each_key(names.len(), write).await
-            }
+/// Replaces keys of the cluster, and deletes those without items. Returns for each whether it fits.
+pub(super) async fn write_to_cluster(
+    keys: &Keyspace,
+    database: u8,
+    names: &[Vec<u8>],
+    contents: &[Content],
+) -> Result<Vec<bool>, String> {
+    let write = |at: usize| async move {
+        let key = Key { database, name: &names[at] };
+        match write_key(keys, key, &contents[at]).await {
+            // A part of a key, or its earlier value, would be worse than none.
+            Err(KeyspaceError::TooLarge(_)) => keys.discard(key).await.map(|()| false),
+            written => written.map(|()| true),
         }
-    }
+    };
+    for_each_key(names.len(), write).await
 }
 
 async fn for_each_key<T, F: Future<Output = keyspace::Result<T>>>(
@@ -234,7 +218,7 @@ async fn read_key(keys: &Keyspace, key: Key<'_>) -> keyspace::Result<Content> {
         Ttl::Expires { in_ms, .. } if !items.is_empty() => in_ms.try_into().unwrap_or(i64::MAX),
         Ttl::Absent | Ttl::Never | Ttl::Expires { .. } => return Ok(Content::absent()),
     };
-    Ok(Content { kind: kind_name(kind).to_owned(), ttl_ms, items })
+    Ok(Content { kind: kind_name(kind).to_owned(), ttl_ms, items, redis_clock_ms: 0 })
 }
 
 /// No client reads the key meanwhile, so the steps need not be atomic.

@@ -46,6 +46,14 @@ pub(super) fn is_about_certificate(error: &io::Error) -> bool {
     matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
 }
 
+/// True if [`open`] has reached a server with which it has no version or cipher of TLS in common.
+pub(super) fn is_about_tls_version(error: &io::Error) -> bool {
+    use rustls::AlertDescription::{HandshakeFailure, ProtocolVersion};
+    use rustls::Error::{AlertReceived, PeerIncompatible};
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(AlertReceived(ProtocolVersion | HandshakeFailure) | PeerIncompatible(_)))
+}
+
 /// Tries all addresses at once, so that one which drops packets does not hide the others.
 async fn open_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = lookup_host((host, port)).await?;

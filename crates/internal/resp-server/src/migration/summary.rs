@@ -22,6 +22,9 @@ pub(super) struct Group {
     pub(super) prefix: String,
 }
 
+/// Keys by database and name.
+pub(super) type Shapes = BTreeMap<(u8, Vec<u8>), Shape>;
+
 /// How many keys of each type each group has, and the bytes of their values.
 #[derive(Default)]
 pub(super) struct Summary(BTreeMap<String, (u64, u64)>);
@@ -39,6 +42,14 @@ impl fmt::Display for Group {
 }
 
 impl Summary {
+    pub(super) fn of(shapes: &Shapes) -> Self {
+        let mut summary = Self::default();
+        for ((database, name), shape) in shapes {
+            summary.add(*database, name, shape);
+        }
+        summary
+    }
+
     pub(super) fn add(&mut self, database: u8, name: &[u8], shape: &Shape) {
         let mut group = format!("{} {}", shape.kind.escape_debug(), Group::of(database, name));
         if self.0.len() >= GROUPS_MAX && !self.0.contains_key(&group) {

@@ -105,13 +105,15 @@ impl Upstream {
         // What is no Redis may not run the script with which the shared connections begin.
         let ask = async {
             let mut connection = self.log_in(0, Protocol::Resp2).await?;
-            self.exchange(&mut connection, &redis::cmd("INFO")).await
+            self.require(&mut connection, "INFO", &[]).await
         };
         let info: String = self.parse(self.within(ANSWER_TIMEOUT, Box::pin(ask)).await?)?;
         let lacks = if info.contains("replica_node_version:") {
             "it is the port of a replica-node; name a Redis"
-        } else if info.contains("cluster_enabled:1") || info.contains("redis_mode:sentinel") {
-            "Redis Cluster and Sentinel are not supported; name a single primary"
+        } else if info.contains("redis_mode:sentinel") || info.contains("server_mode:sentinel") {
+            "it is a Sentinel; name the primary that it guards"
+        } else if info.contains("cluster_enabled:1") {
+            "Redis Cluster is not supported; name a single primary"
         } else if info.contains("role:slave") {
             "it is a replica; name its primary"
         } else {
@@ -274,8 +276,34 @@ impl Upstream {
         self.exchange(&mut connection, redis::cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME))
             .await?;
         // Otherwise Redis would run a client's write, and then refuse the script that follows it.
-        self.parse::<()>(self.exchange(&mut connection, &scripts::note(&self.prefix, &[])).await?)?;
+        let noted = self.exchange(&mut connection, &scripts::note(&self.prefix, &[])).await?;
+        if let Err(problem) = self.parse::<()>(noted) {
+            // The error of a script does not say which command has failed.
+            self.require(&mut connection, "EVAL", &["return 1", "0"]).await?;
+            self.require(&mut connection, "SELECT", &["0"]).await?;
+            return Err(problem);
+        }
         Ok(connection)
+    }
+
+    /// Runs a command, and names it if the server lacks or forbids it.
+    async fn require(
+        &self,
+        connection: &mut Connection,
+        command: &str,
+        arguments: &[&str],
+    ) -> Result<Value, String> {
+        let reply = self.exchange(connection, redis::cmd(command).arg(arguments)).await?;
+        if let Value::ServerError(error) = &reply
+            && matches!(error.code(), "ERR" | "NOPERM")
+        {
+            return Err(format!(
+                "{} refuses {command}; check that it is a primary and no Sentinel, that \
+                 rename-command has not removed {command}, and that the user may run it",
+                self.name()
+            ));
+        }
+        Ok(reply)
     }
 
     async fn log_in(&self, database: u8, protocol: Protocol) -> Result<Connection, String> {
@@ -298,6 +326,11 @@ impl Upstream {
                  or its authority, and use a host that the certificate names",
                 self.name(),
                 error.to_string().escape_debug()
+            )),
+            Err(error) if stream::is_about_tls_version(&error) => Err(format!(
+                "{} does not accept TLS 1.3, which the nodes need; add TLSv1.3 to its \
+                 tls-protocols, or put a proxy with TLS 1.3 before it",
+                self.name()
             )),
             Err(error) => Err(self.explain(&error.into())),
         }

@@ -7,7 +7,7 @@ use super::summary::Group;
 /// Most groups that a node tells apart. An application has a handful.
 const USED_GROUPS_MAX: usize = 256;
 
-/// The groups of the names in forwarded commands, since the start of one node or of each.
+/// The groups of the names in the commands for keys, since the start of one node or of each.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     groups: BTreeSet<Group>,
@@ -26,6 +26,10 @@ impl Usage {
 
     pub(super) fn contains(&self, group: &Group) -> bool {
         self.groups.contains(group)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.groups.is_empty()
     }
 
     pub(super) const fn is_complete(&self) -> bool {

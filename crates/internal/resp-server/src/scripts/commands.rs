@@ -117,15 +117,13 @@ impl<'a> Commands<'a> {
     }
 
     async fn execute(&mut self, command: Command) -> Outcome {
-        if command.concerns_scripts() {
+        if is_forbidden(&command) {
             return Err(ScriptError::ForbiddenCommand.into());
         }
         match command {
             Command::Key(name, command) => self.execute_for_key(name, command).await,
-            Command::Connection(ConnectionCommand::Time) => Ok(info::time()),
-            Command::Connection(_) | Command::Keyspace(KeyspaceCommand::Clear) => {
-                Err(ScriptError::ForbiddenCommand.into())
-            }
+            // All but `TIME` are forbidden.
+            Command::Connection(_) => Ok(info::time()),
             // Some locks check their token in this way.
             Command::Keyspace(KeyspaceCommand::Get(mut names)) if names.len() == 1 => {
                 match self.execute_for_key(names.remove(0), KeyCommand::Get).await {
@@ -161,5 +159,14 @@ impl<'a> Commands<'a> {
             }
             (command, _) => execute::run_for_key(self.shared, keys, key, command).await,
         }
+    }
+}
+
+/// True for a command of the port that no script may send.
+pub(super) fn is_forbidden(command: &Command) -> bool {
+    match command {
+        Command::Connection(command) => *command != ConnectionCommand::Time,
+        Command::Keyspace(KeyspaceCommand::Clear) => true,
+        Command::Key(..) | Command::Keyspace(_) => command.concerns_scripts(),
     }
 }

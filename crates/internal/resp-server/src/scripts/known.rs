@@ -52,6 +52,12 @@ pub(super) async fn run(
     }
 }
 
+/// True if [`run`] takes this script, given the arguments of its library.
+pub(crate) fn runs_without_lua(script: &Script) -> bool {
+    script.keys.len() == 1
+        && [SYMFONY_PROBE, LARAVEL_ADD, OBTAIN_0_9, OBTAIN_0_10].contains(&&*script.digest)
+}
+
 /// Takes a lock that is free, or whose value begins with the same token.
 async fn obtain(
     keys: &Keyspace,

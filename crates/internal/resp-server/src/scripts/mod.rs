@@ -8,6 +8,7 @@
 //! interpreter  one Lua state with its limits; sandbox.lua says what a script can reach
 //! values       converts between values of Lua and replies
 //! patterns     bounds the time of Lua's pattern matching
+//! needs        what a script needs and the port lacks, by its source; for a move in
 //! known        three scripts that are better off without Lua
 //! symfony      the locks that release 0.2.0 has stored in a form of its own
 //! ```
@@ -15,7 +16,9 @@
 mod commands;
 mod interpreter;
 mod known;
+mod needs;
 mod patterns;
+mod source;
 mod symfony;
 mod texts;
 mod values;
@@ -31,6 +34,8 @@ use resp::Script;
 use tokio::time::Instant;
 
 use self::commands::Commands;
+pub(crate) use self::known::runs_without_lua;
+pub(crate) use self::needs::Needs;
 use self::texts::Texts;
 use self::workers::{Output, Task, Worker, Workers};
 use crate::execute::Outcome;

@@ -2,12 +2,11 @@
 
 use replica::operate::{Request, SessionRequest, merge_ends};
 use serde_json::Value;
-use transport::Operator;
 
 use super::{addresses, ask_each, items, print};
 use crate::Result;
 use crate::cli::OperateArgs;
-use crate::operate::{ask, identity, text};
+use crate::operate::{Operator, ask, text};
 
 const NONE_OF_USER: &str = "No end is known. The name must be exactly as the application signs it \
     in, and so must --namespace.";
@@ -26,7 +25,7 @@ pub(super) async fn ended(
     let request = Request::Sessions(request);
     // The first node refuses bad input for all.
     let first = ask(operator, &request).await?;
-    let mut answers = ask_each(&identity(args)?, addresses(operator).await?, &request).await;
+    let mut answers = ask_each(args, addresses(operator).await?, &request).await?;
     answers.insert(operator.node().to_string(), Ok(first));
     let merged = merge_ends(answers);
     print(args, &merged, &lines(&merged, if_empty));

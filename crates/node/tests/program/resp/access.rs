@@ -12,7 +12,7 @@ use test_support::resp::{RespClient, encode};
 use super::support::{Node, command, expect};
 use crate::support::{exit_code, refused};
 
-fn write_private(path: &Path, text: &str) {
+pub(super) fn write_private(path: &Path, text: &str) {
     std::fs::write(path, text).unwrap();
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).unwrap();
 }

@@ -1,6 +1,7 @@
 //! Tests of the Redis port, through real processes.
 
 mod access;
+mod alone;
 mod atomic;
 mod commands;
 mod differential;

@@ -1,10 +1,13 @@
 //! Addresses, passwords, permissions and certificates of the Redis.
 
+use std::io::Write as _;
+use std::net::TcpListener;
 use std::process::Command;
 
 use test_support::ports::free_tcp_ports;
 use test_support::process;
 use test_support::redis::Redis;
+use test_support::resp::RespClient;
 use test_support::wait::wait_until;
 
 use super::{FORWARDING, MOVE_FROM, MOVE_TO, assert_has, check, expect_at, fail, health, succeed};
@@ -45,6 +48,34 @@ fn a_wrong_address_or_password_is_explained_and_changes_nothing() {
         assert_eq!(node.metric(FORWARDING), 1);
     }
     expect_at(redis.address, &[("AUTH right-hunter2", "OK"), ("DBSIZE", "0")]);
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn a_command_that_the_redis_has_renamed_is_named() {
+    for command in ["INFO", "EVAL", "SELECT"] {
+        let redis = Redis::start(&["--rename-command", command, "hidden"]).unwrap();
+        let error = refused(&mut check(&redis.url()));
+        assert_has(&error, &[&format!("refuses {command};"), "rename-command"]);
+    }
+}
+
+#[test]
+fn a_sentinel_of_redis_or_valkey_is_recognised() {
+    for field in ["redis_mode", "server_mode"] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("redis://{}", listener.local_addr().unwrap());
+        // It gives every command the reply of `INFO`.
+        let sentinel = std::thread::spawn(move || {
+            let mut connection = RespClient::new(listener.accept().unwrap().0);
+            while connection.read().is_ok() {
+                let reply = format!("+{field}:sentinel\r\n");
+                connection.stream().write_all(reply.as_bytes()).unwrap();
+            }
+        });
+        assert_has(&refused(&mut check(&url)), &["it is a Sentinel"]);
+        sentinel.join().unwrap();
+    }
 }
 
 /// Creates a user with all commands and the keys of sessions, then applies `rules`. Returns its URL.
@@ -151,13 +182,14 @@ fn tls_needs_a_certificate_that_is_trusted_itself_or_by_its_issuer() {
     openssl("x509 -in own -signkey own.key -days 0 -out expired");
     let url = format!("rediss://{address}");
     let port = address.port().to_string();
-    let start = |certificate: &str, key: &str| {
+    let start = |certificate: &str, key: &str, version: &str| {
         let files = ["--tls-cert-file", &path(certificate), "--tls-key-file", &path(key)];
         let ports = ["--port", "0", "--tls-port", &port, "--tls-auth-clients", "no"];
-        Redis::start_at(address, &[&files[..], &ports].concat()).unwrap()
+        Redis::start_at(address, &[&files[..], &ports, &["--tls-protocols", version]].concat())
+            .unwrap()
     };
     for shown in ["own", "issued"] {
-        let _redis = start(shown, &format!("{shown}.key"));
+        let _redis = start(shown, &format!("{shown}.key"), "TLSv1.3");
         for trusted in ["other", "missing"] {
             let error = refused(check(&url).env("SSL_CERT_FILE", path(trusted)));
             assert_has(&error, &["cannot trust", "set SSL_CERT_FILE"]);
@@ -166,11 +198,15 @@ fn tls_needs_a_certificate_that_is_trusted_itself_or_by_its_issuer() {
         expect(&mut node.client(), &[("SET sess:1 ada", "OK")]);
         assert_has(&succeed(&node, "move-in"), &["moved 1 keys"]);
     }
+    let old = start("own", "own.key", "TLSv1.2");
+    let error = refused(check(&url).env("SSL_CERT_FILE", path("own")));
+    assert!(error.contains("TLS 1.3") && !error.contains("remove resp.move_from"), "{error}");
+    drop(old);
     for (shown, key, trusted, cause) in [
         ("misnamed", "misnamed.key", "own", "not valid for name"),
         ("expired", "own.key", "expired", "certificate expired"),
     ] {
-        let _redis = start(shown, key);
+        let _redis = start(shown, key, "TLSv1.3");
         let is_refused = || {
             let output = check(&url).env("SSL_CERT_FILE", path(trusted)).output().unwrap();
             !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(cause)

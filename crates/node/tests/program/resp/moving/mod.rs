@@ -4,7 +4,9 @@ mod access;
 mod back;
 mod forwarding;
 mod load;
+mod others;
 mod plan;
+mod rehearsal;
 mod scripts;
 mod settings;
 mod steps;
@@ -31,7 +33,7 @@ const RECORDS: &str = "replica_sessions{state=\"signed_in\"}";
 fn beside(node: &Node, line: &str) -> Command {
     let mut command = program(line.split(' '));
     command.env("REPLICA__RESP__LISTEN", node.resp.to_string());
-    if line.starts_with("move-in") && !line.contains("--watch") {
+    if line.starts_with("move-") && !line.contains("--watch") {
         command.args(["--watch", "0"]);
     }
     command

@@ -105,5 +105,5 @@ fn the_watch_of_a_busy_redis_ends_early_and_ignores_a_cache_if_told_so() {
         let mover = Process::start(&mut beside(&node, "move-in --watch 86400 --ignore-clients"));
         mover.unwrap().wait_for_line("the cluster has the keys").unwrap()
     });
-    assert_has(&report, &["moved 2 keys"]);
+    assert_has(&report, &["moved 1 keys"]);
 }

@@ -194,7 +194,9 @@ fn a_move_in_removes_the_copies_that_it_does_not_select() {
     );
     expect(&mut client, &[("SREM sess:set a", "1"), ("SADD sess:set c", "1")]);
     expect(&mut client, &[("ZREM sess:sorted a", "1"), ("ZADD sess:sorted 4 b 5 d", "1")]);
-    assert_has(&succeed(&node, "move-in --match sess:*"), &["moved 4 keys and deleted 2 stale"]);
+    // The client has used the prefix of the cache.
+    let report = succeed(&node, "move-in --match sess:* --accept-loss");
+    assert_has(&report, &["moved 4 keys and deleted 2 stale"]);
     expect(&mut client, &[("MGET sess:1 sess:2 cache:1", "[ada nil nil]"), ("TTL sess:set", "-1")]);
     expect(&mut client, &[("SMEMBERS sess:set", "[b c]"), ("HGETALL sess:hash", "[user bob]")]);
     expect(&mut client, &[("ZRANGE sess:sorted 0 -1 WITHSCORES", "[c 3 b 4 d 5]")]);

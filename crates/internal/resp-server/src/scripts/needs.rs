@@ -1,0 +1,147 @@
+//! Finds what a script needs that Redis has and the port lacks. The answers come from the real
+//! sandbox and the real parser of commands, so no list of the port's abilities can get out of date.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use resp::{Command, CommandError, Reply, Request, Script, script_digest};
+
+use super::source::Mentions;
+use super::workers::{Output, Task};
+use super::{ScriptError, commands};
+use crate::refusals::redis_command;
+use crate::server::Shared;
+
+/// What Redis or Valkey gives to scripts besides the library `redis` and the core of Lua. Scripts also
+/// mention names that no server has, as in `table.unpack or unpack`.
+const EXTRAS_OF_REDIS: &str = "_G bit cjson cmsgpack collectgarbage coroutine gcinfo getfenv load \
+    loadstring newproxy os server setfenv string.dump string.gfind struct";
+
+/// Most names that are looked up in the sandbox, and most needs of one script. A few are enough to
+/// tell why a script fails.
+const NEEDS_MAX: usize = 32;
+
+/// Longer than each name in the library `redis`.
+const FIELD_BYTES_MAX: usize = 32;
+
+/// What one script needs and the port lacks.
+#[derive(Clone, Default)]
+pub(crate) struct Needs {
+    /// Such as `cjson` or `LPUSH`. Each is printable, and has no comma.
+    pub(crate) lacking: BTreeSet<String>,
+    /// The script computes the name of a command, which may come from its arguments.
+    computes_commands: bool,
+}
+
+impl Needs {
+    /// Fails if no thread for scripts is free.
+    pub(crate) async fn of(shared: &Shared, text: &Bytes) -> Result<Self, ScriptError> {
+        let wait_max = shared.replica.config().resp().wait_max;
+        let mut worker = shared.scripts.workers.take(wait_max).await?;
+        let mentions = Mentions::of(text);
+        let mut needs =
+            Self { lacking: BTreeSet::new(), computes_commands: mentions.computes_commands };
+        if let Output::Done(Err(_)) = worker.begin(Task::Compile(text.clone())).await {
+            let syntax =
+                if text.starts_with(b"#!") { "a first line with #!" } else { "its syntax" };
+            needs.add(syntax.to_owned());
+        }
+        for name in names_of_redis(&mentions).into_iter().take(NEEDS_MAX) {
+            let output = worker.begin(look_up(&name)).await;
+            if !matches!(output, Output::Done(Ok(Reply::Integer(1)))) {
+                needs.add(name);
+            }
+        }
+        for call in &mentions.calls {
+            // This number is also a valid name, value, score and time.
+            let words = call.iter().map(|word| Bytes::copy_from_slice(word.unwrap_or(b"1")));
+            needs.check_command(words.collect());
+        }
+        for string in &mentions.strings {
+            needs.check_word(string);
+        }
+        Ok(needs)
+    }
+
+    /// Adds the commands that one run of the script may take from its arguments.
+    pub(crate) fn check_arguments(&mut self, script: &Script) {
+        for argument in &script.arguments {
+            self.check_word(argument);
+        }
+    }
+
+    fn check_word(&mut self, word: &[u8]) {
+        if self.computes_commands
+            && word.len() <= FIELD_BYTES_MAX
+            && let Some(name) = redis_command(&String::from_utf8_lossy(word).to_lowercase())
+        {
+            self.check_command(vec![name.into()]);
+        }
+    }
+
+    /// Other errors of the parser may come from the arguments that the text does not show.
+    fn check_command(&mut self, words: Vec<Bytes>) {
+        let Some(request) = Request::new(words) else { return };
+        let name = String::from_utf8_lossy(&request.arguments()[0]).to_uppercase();
+        match Command::parse(request) {
+            Ok(command) if commands::is_forbidden(&command) => self.add(name),
+            Ok(_) => {}
+            Err(CommandError::Unsupported(option)) => self.add(option.to_owned()),
+            Err(error) => {
+                if let Some(name) = error.missing_command() {
+                    self.add(name.to_uppercase());
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, need: String) {
+        if self.lacking.len() < NEEDS_MAX {
+            self.lacking.insert(need);
+        }
+    }
+}
+
+/// The globals and fields in a script that come from Redis, as Lua spells them.
+fn names_of_redis(mentions: &Mentions<'_>) -> BTreeSet<String> {
+    let is_extra = |name: &str| EXTRAS_OF_REDIS.split_whitespace().any(|extra| extra == name);
+    let mut names = BTreeSet::new();
+    for (global, field) in &mentions.globals {
+        let global = String::from_utf8_lossy(global);
+        if is_extra(&global) {
+            names.insert(global.into_owned());
+        } else if let Some(field) = field
+            && field.len() <= FIELD_BYTES_MAX
+        {
+            let name = format!("{global}.{}", String::from_utf8_lossy(field));
+            if global == "redis" || is_extra(&name) {
+                names.insert(name);
+            }
+        }
+    }
+    names
+}
+
+/// A script that returns 1 if the sandbox has this name.
+fn look_up(name: &str) -> Task {
+    let text = Bytes::from(format!("return {name} ~= nil"));
+    let digest = script_digest(&text);
+    Task::Run(text, Script { digest, text: None, keys: Vec::new(), arguments: Vec::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::Replica;
+
+    use super::*;
+    use crate::Server;
+
+    #[tokio::test]
+    async fn bound_needs_max_and_field_bytes_max() {
+        let server = Server::start(&Replica::local().await.unwrap(), None).unwrap();
+        let long = format!("return redis.{}", "x".repeat(FIELD_BYTES_MAX + 1));
+        assert!(Needs::of(&server.0, &long.into()).await.unwrap().lacking.is_empty());
+        let many: String = (0..=NEEDS_MAX).map(|it| format!("redis.call('no{it}') ")).collect();
+        assert_eq!(Needs::of(&server.0, &many.into()).await.unwrap().lacking.len(), NEEDS_MAX);
+    }
+}
