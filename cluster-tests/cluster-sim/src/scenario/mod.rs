@@ -169,6 +169,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-locks", run: keys::locks },
     Scenario { name: "keys-far-scripts", run: limiters::far_scripts },
     Scenario { name: "keys-far-counters", run: limiters::far_counters },
+    Scenario { name: "keys-crash-in-script", run: limiters::crashes },
+    Scenario { name: "keys-full-memory", run: limiters::full_memory },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
 ];
