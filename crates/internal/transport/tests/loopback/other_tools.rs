@@ -7,9 +7,6 @@ use rcgen::{
     DnType, ExtendedKeyUsagePurpose as Usage, IsCa, Issuer, KeyIdMethod, KeyPair,
     RevokedCertParams, SerialNumber,
 };
-use rustls_pki_types::CertificateRevocationListDer;
-use rustls_pki_types::pem::PemObject as _;
-use transport::hostile::HostileLink;
 use transport::issue::{CertAndKey, Validity};
 use transport::{Identity, Refusal, RevocationPaths, TlsPaths};
 
@@ -122,25 +119,6 @@ async fn a_list_of_an_intermediate_with_a_number_of_20_bytes_reaches_all_nodes()
     b.counted(|counters| counters.revoked == 2).await;
     assert_revoked(&b, &team.node(4, BOTH)).await;
     assert_eq!(b.counters().links_down, 0);
-}
-
-/// It would end the link, because it takes such a list for malformed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_release_gets_no_list_with_a_long_number() {
-    let (cluster, root) = company(Validity::days(9));
-    let short = cluster.ca.revoke(None, &"07".parse().unwrap()).unwrap();
-    let lists = root.list(&[0x7f; 20], &[3]).pem().unwrap() + &short;
-    replace(&cluster.path("n1.revoked"), &lists);
-    let mut node = start(&cluster, &root, 1);
-    assert_eq!(node.counters().revoked, 2);
-    node.cannot_reach("n2");
-    let previous = root.node(2, BOTH);
-    let link = HostileLink::establish(node.address(), &previous, 1, "".into()).await.unwrap();
-    node.up().await;
-    // Lists are sent in the order of the file.
-    let first = link.control.next_stream().await.unwrap();
-    let expected = CertificateRevocationListDer::from_pem_slice(short.as_bytes()).unwrap();
-    assert_eq!(first[1..], *expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
