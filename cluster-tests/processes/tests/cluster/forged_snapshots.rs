@@ -136,19 +136,23 @@ fn a_list_that_replaces_all_processes_does_not_outlive_the_revocation() {
 }
 
 #[test]
-fn a_forged_wire_version_does_not_outlive_the_revocation() {
-    follow_and_heal(ForgedList::UnknownVersion);
-}
-
-#[test]
 fn forged_departures_do_not_outlive_the_revocation() {
     follow_and_heal(ForgedList::AllLeaving);
 }
 
 #[test]
 fn a_cluster_outbids_a_smaller_list_of_the_largest_generation() {
-    let forgery = Forgery::of_largest_generation(ForgedList::Empty);
-    let mut test = AttackedCluster::start(2, Attack::ForgedGeneration(forgery));
+    outbid(2, ForgedList::Empty);
+}
+
+#[test]
+fn a_cluster_outbids_a_list_with_a_wire_version_that_it_does_not_speak() {
+    outbid(3, ForgedList::UnknownVersion);
+}
+
+fn outbid(honest: usize, list: ForgedList) {
+    let forgery = Forgery::of_largest_generation(list);
+    let mut test = AttackedCluster::start(honest, Attack::ForgedGeneration(forgery));
     test.wait_until("the cluster is above the forged generation", |cluster| {
         assert!(cluster.all(|it| !forgery.is_followed(it)), "{}", cluster.describe());
         forgery.is_overcome(cluster)
