@@ -61,7 +61,8 @@ pub(super) const SLIPS: &[Slip] = &[
     Slip::During(Outage::Firewall),
     Slip::Scale(1),
     Slip::Scale(6),
-    deploy(&[("cluster.seeds", "['nodse.test']")]),
+    // Without `expect`, the last node of this rollout founds a cluster: no old node is left to find it.
+    deploy(&[("cluster.seeds", "['nodse.test']"), ("cluster.expect", "2")]),
     deploy(&[("cluster.seeds", "['nodes.test:7002']")]),
     deploy(&[("cluster.name", "'staging'")]),
     deploy(&[("node.listen", "'{ip}:7002'")]),
