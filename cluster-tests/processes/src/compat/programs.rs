@@ -22,6 +22,10 @@ const FOLDERS: [(&str, &str); 4] = [
 const INTERNAL: [&str; 2] =
     ["crates/replica/tests/loopback/invalid_input.rs", "crates/replica/tests/corpus.rs"];
 
+/// Constants of the internal crates that released tests name, and their released values. Users
+/// cannot reach these constants, so they may move.
+const INTERNAL_CONSTANTS: [(&str, &str); 1] = [("protocol::clusters::RECOVER_AFTER_MS", "10_000")];
+
 /// Fails with the errors of the compiler. Returns a summary.
 pub fn check(release: &Release) -> Result<String> {
     // All releases use one folder, so that the libraries are checked once.
@@ -74,10 +78,21 @@ fn replace_programs(released: &Path, current: &Path) -> Result<Vec<String>> {
     for file in files_below(released)? {
         let to = current.join(file.strip_prefix(released)?);
         copy(&file, &to)?;
+        if to.extension() == Some("rs".as_ref()) {
+            inline_internal_constants(&to)?;
+        }
         // Cargo may have checked the file of another release under this name.
         File::open(to)?.set_modified(SystemTime::now())?;
     }
     Ok(names)
+}
+
+fn inline_internal_constants(file: &Path) -> Result<()> {
+    let mut text = fs::read_to_string(file)?;
+    for (name, value) in INTERNAL_CONSTANTS {
+        text = text.replace(name, value);
+    }
+    Ok(fs::write(file, text)?)
 }
 
 /// Keeps the time of the file, so that cargo checks only what has changed.
