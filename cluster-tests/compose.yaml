@@ -103,7 +103,7 @@ services:
     read_only: true
     cap_drop: ["ALL"]
     security_opt: ["no-new-privileges:true"]
-    entrypoint: ["/cluster-tests", "balancer"]
+    entrypoint: ["/processes", "balancer"]
     command: ["--listen", "0.0.0.0:8080", "n1:8080", "n2:8080", "n3:8080", "n4:8080", "n5:8080"]
     ports: ["127.0.0.1::8080"]
     dns_opt: ["ndots:1"]

@@ -31,7 +31,7 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
     ("clippy", |workspace| cargo(workspace, "clippy --workspace --all-targets -- -D warnings")),
     ("tidy", |workspace| Ok(passed_if(tidy::run(workspace)? == ExitCode::SUCCESS))),
     ("docs", docs),
-    ("benchmarks", |workspace| check_comparisons(workspace, "--package=processes")),
+    ("benchmarks", |workspace| check_comparisons(workspace, "--package=benchmarks")),
     ("shellcheck", shellcheck),
     ("ruff", ruff),
     ("chart", chart),
@@ -59,16 +59,21 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     ("package", |workspace| package(workspace, "--allow-dirty")),
     ("floors", floors),
     ("comparisons", |workspace| check_comparisons(workspace, "--workspace")),
-    ("sim-fixed", |workspace| cargo(workspace, "x sim --seeds 10000")),
-    ("sim-five", |workspace| cargo(workspace, "x sim --seeds 1000 --nodes 5")),
-    ("sim-all", |workspace| cargo(workspace, "x sim --seeds 10000 --mode all-to-all")),
-    ("sim-backup", |workspace| cargo(workspace, "x sim --seeds 10000 --mode primary-backup")),
-    ("replicas", |workspace| cargo(workspace, "x simulate --seeds 20")),
-    ("storms", |workspace| cargo(workspace, "x simulate storm --seeds 2000")),
-    ("slips", |workspace| cargo(workspace, "x simulate slips --seeds 300")),
-    ("deployments", |workspace| cargo(workspace, "x simulate deployments --seeds 300")),
+    ("sim-fixed", |workspace| cargo(workspace, "x protocol-sim --seeds 10000")),
+    ("sim-five", |workspace| cargo(workspace, "x protocol-sim --seeds 1000 --nodes 5")),
+    ("sim-all", |workspace| cargo(workspace, "x protocol-sim --seeds 10000 --mode all-to-all")),
+    ("sim-backup", |workspace| {
+        cargo(workspace, "x protocol-sim --seeds 10000 --mode primary-backup")
+    }),
+    ("replicas", |workspace| cargo(workspace, "x cluster-sim --seeds 20")),
+    ("storms", |workspace| cargo(workspace, "x cluster-sim storm --seeds 2000")),
+    ("slips", |workspace| cargo(workspace, "x cluster-sim slips --seeds 300")),
+    ("deployments", |workspace| cargo(workspace, "x cluster-sim deployments --seeds 300")),
     ("flood", |workspace| {
-        cargo(workspace, "test --release -p replica-sim --test simulator five_million -- --ignored")
+        cargo(
+            workspace,
+            "test --release -p protocol-sim --test simulator five_million -- --ignored",
+        )
     }),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
@@ -209,7 +214,7 @@ fn check_comparisons(workspace: &Workspace, packages: &str) -> Result<Outcome> {
 /// Packs the crates that are published.
 fn package(workspace: &Workspace, options: &str) -> Result<Outcome> {
     let rigs =
-        "bench cluster-sim cluster-tests fuzz replica-sim replica-test-support scripts virtual-os";
+        "bench cluster-sim fuzz processes protocol-sim replica-test-support scripts virtual-os";
     let excluded = rigs.replace(' ', " --exclude ");
     cargo(workspace, &format!("package --workspace {options} --exclude {excluded}"))
 }

@@ -1,7 +1,7 @@
 //! Commands that only start another program of the workspace with the given arguments, and return
 //! its status. Those programs have their own help.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -10,7 +10,7 @@ use crate::workspace::{Workspace, exit_code, status};
 
 /// The arguments of cargo that give both simulators one optimised build.
 pub(crate) const SIMULATORS: &str =
-    "--profile simulate -p replica-sim -p cluster-sim --features replica-sim/mutants";
+    "--profile simulate -p protocol-sim -p cluster-sim --features protocol-sim/mutants";
 
 /// Name of the command, its help, and the program that it starts.
 type Passthrough = (&'static str, &'static str, Program);
@@ -21,19 +21,19 @@ enum Program {
     /// The program of `bench`.
     Bench,
     /// The command of this name in `cluster-tests/processes`.
-    ClusterTests,
+    Processes,
     Script(&'static str),
 }
 
 const TABLE: [Passthrough; 17] = [
     (
-        "simulate",
+        "cluster-sim",
         "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace]",
         Program::Simulator,
     ),
     (
-        "sim",
-        "Simulator: [--mode M] --seeds N | --seed S [--trace] | --coverage",
+        "protocol-sim",
+        "The pure protocol under random faults: [--mode M] --seeds N | --seed S [--trace] | --coverage",
         Program::Simulator,
     ),
     (
@@ -47,26 +47,26 @@ const TABLE: [Passthrough; 17] = [
         "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth | resp",
         Program::Bench,
     ),
-    ("browser", "Tests the demo in the system's browser", Program::ClusterTests),
+    ("browser", "Tests the demo in the system's browser", Program::Processes),
     (
         "cluster",
         "Faults on real processes: [--scenario NAME] [--mode M] [--quick]",
-        Program::ClusterTests,
+        Program::Processes,
     ),
     (
         "chaos",
         "Random faults on five nodes, with a report: [--minutes N] [--mode M] [--seed S]",
-        Program::ClusterTests,
+        Program::Processes,
     ),
     (
         "compose",
         "The same with containers: up [--mode M] | test [--full] [--scenario NAME] | down",
-        Program::ClusterTests,
+        Program::Processes,
     ),
     (
         "compat",
         "Checks against the releases: [programs] [interfaces] [files] [clusters] [--earlier]",
-        Program::ClusterTests,
+        Program::Processes,
     ),
     (
         "races",
@@ -106,6 +106,9 @@ const TABLE: [Passthrough; 17] = [
     ),
 ];
 
+/// Other names of commands, which the help leaves out.
+const ALIASES: [(&str, &str); 2] = [("sim", "protocol-sim"), ("simulate", "cluster-sim")];
+
 /// The part of the help that clap does not generate.
 pub(crate) fn help() -> String {
     let lines = TABLE.iter().map(|(name, about, _)| format!("  {name:<14}{about}"));
@@ -117,7 +120,7 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     let Some((name, arguments)) = words.split_first() else {
         bail!("no command given");
     };
-    let Some((name, _, program)) = TABLE.iter().find(|(known, ..)| name == known) else {
+    let Some((name, _, program)) = find(name) else {
         bail!("no command `{}`; `cargo x --help` lists them", name.to_string_lossy());
     };
     let mut command = match program {
@@ -129,17 +132,26 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
             workspace.command("cargo", &["run", "--release", "-q", "-p", "bench", "--"])
         }
         Program::Script(path) => workspace.command("bash", &[path]),
-        Program::ClusterTests => {
+        Program::Processes => {
             // With an example among the targets, cargo selects the same features as for
             // `cargo test --workspace`, so nothing is compiled twice.
-            build(workspace, "--workspace --bin cluster-tests --example counter")?;
-            let mut command = workspace.command(&built("debug/cluster-tests")?, &[name]);
+            build(workspace, "--workspace --bin processes --example counter")?;
+            let mut command = workspace.command(&built("debug/processes")?, &[name]);
             // As `cargo run` sets it.
             command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests/processes"));
             command
         }
     };
     Ok(exit_code(status(command.args(arguments))?))
+}
+
+fn find(mut name: &OsStr) -> Option<&'static Passthrough> {
+    for (alias, command) in ALIASES {
+        if name == alias {
+            name = OsStr::new(command);
+        }
+    }
+    TABLE.iter().find(|(known, ..)| name == *known)
 }
 
 fn build(workspace: &Workspace, arguments: &str) -> Result<()> {
@@ -153,4 +165,17 @@ fn built(file: &str) -> Result<String> {
     let this = std::env::current_exe().context("cannot find this program")?;
     let target = this.ancestors().nth(2).context("this program has no target folder")?;
     Ok(target.join(file).display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alias_starts_its_command_and_stays_out_of_the_help() {
+        for (alias, command) in ALIASES {
+            assert_eq!(find(OsStr::new(alias)).unwrap().0, command);
+            assert!(!help().contains(&format!("  {alias} ")));
+        }
+    }
 }

@@ -4,8 +4,8 @@ use std::hint::black_box;
 
 use protocol::wire::Frame;
 use protocol::{Batch, Envelope, Lifecycle, Message, Transmit};
+use protocol_sim::lockstep::{Lockstep, key, over_the_wire, set};
 use session::{Edit, SessionKey, UserName, VersionVector};
-use sim::lockstep::{Lockstep, key, over_the_wire, set};
 
 /// The two nodes that the measurements use.
 pub(crate) type Pair = Lockstep<2>;

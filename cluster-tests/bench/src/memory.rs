@@ -2,8 +2,8 @@
 
 use protocol::Store;
 use protocol::limits::TICK_MS;
+use protocol_sim::lockstep::key;
 use session::UserName;
-use sim::lockstep::key;
 use stats_alloc::Region;
 
 use crate::ALLOCATOR;

@@ -1,4 +1,4 @@
-//! `cargo x simulate`.
+//! `cargo x cluster-sim`.
 
 fn main() -> anyhow::Result<()> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

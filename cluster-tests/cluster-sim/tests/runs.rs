@@ -4,7 +4,7 @@
 use std::process::{Command, Output};
 
 fn simulate(arguments: &str) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_simulate"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_cluster-sim"));
     command.args(arguments.split(' ')).output().expect("the program is built")
 }
 

@@ -5,7 +5,7 @@ mod commands;
 
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {
-    cluster_tests::node_program::main_or_node(commands::run)
+    processes::node_program::main_or_node(commands::run)
 }
 
 #[cfg(not(target_os = "linux"))]

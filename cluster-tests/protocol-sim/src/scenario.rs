@@ -88,7 +88,8 @@ impl Scenario {
     pub fn command(&self, seed: u64) -> String {
         let views = name_of(&self.views);
         let nodes = self.nodes;
-        let mut command = format!("cargo x sim --seed {seed} --mode {views} --nodes {nodes}");
+        let mut command =
+            format!("cargo x protocol-sim --seed {seed} --mode {views} --nodes {nodes}");
         if self.faults != FaultKind::possible(self.views) {
             let faults: Vec<String> = self.faults.iter().map(name_of).collect();
             command.push_str(&format!(" --faults {}", faults.join(",")));

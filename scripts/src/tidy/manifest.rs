@@ -59,22 +59,19 @@ const EDGES: [(&str, &[&str]); 24] = [
 ];
 
 /// Folders whose packages have other names, mostly because a name was taken on crates.io.
-const PACKAGES: [(&str, &str); 15] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
     ("membership", "replica-membership"),
     ("membership-machine", "replica-membership-machine"),
     ("replica", "replica-sessions"),
-    ("protocol-sim", "replica-sim"),
     ("keyspace", "replica-keyspace"),
     ("resp", "replica-resp"),
     ("resp-server", "replica-resp-server"),
     ("service", "replica-service"),
     ("node", "replica-node"),
     ("support", "replica-test-support"),
-    ("processes", "cluster-tests"),
-    ("benchmarks", "processes"),
 ];
 
 /// External crates that only one crate may use.
@@ -268,7 +265,7 @@ mod tests {
         );
         let tree = planted(&[(
             "cluster-tests/protocol-sim/Cargo.toml",
-            "[package]\nname = \"replica-sim\"\n",
+            "[package]\nname = \"protocol-sim\"\n",
         )]);
         assert_eq!(check(&tree)[0].message, "`[lints] workspace = true` is missing");
     }

@@ -6,8 +6,8 @@ use anyhow::Result;
 use bench::{Output, Progress, Results};
 use clap::Args;
 use protocol::Copies;
+use protocol_sim::growth::{Figures, Plan, Rate, measure};
 use serde_json::{Value, json};
-use sim::growth::{Figures, Plan, Rate, measure};
 
 /// Measures clusters of growing size: cost per write, memory per node, and traffic of an idle node.
 #[derive(Args)]
@@ -38,8 +38,8 @@ struct Series {
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     let kinds = [
         ("all-to-all", Copies::All, settings.all_up_to),
-        ("2 backups", sim::copies(3), settings.two_backups_up_to),
-        ("1 backup", sim::copies(2), u16::MAX),
+        ("2 backups", protocol_sim::copies(3), settings.two_backups_up_to),
+        ("1 backup", protocol_sim::copies(2), u16::MAX),
     ];
     let sizes = |max: u16| settings.members.iter().filter(move |members| **members <= max);
     let progress = Progress::new(kinds.iter().map(|(.., max)| sizes(*max).count()).sum());

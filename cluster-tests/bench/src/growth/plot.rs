@@ -4,7 +4,7 @@
 use anyhow::Result;
 use plotters::coord::Shift;
 use plotters::prelude::*;
-use sim::growth::Figures;
+use protocol_sim::growth::Figures;
 
 use super::Series;
 

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use cluster_tests::client::{Client, CookieJar, RequestError, Response};
-use cluster_tests::wait::run_for;
 use parking_lot::Mutex;
+use processes::client::{Client, CookieJar, RequestError, Response};
+use processes::wait::run_for;
 use serde::Serialize;
 
 use crate::servers::Servers;

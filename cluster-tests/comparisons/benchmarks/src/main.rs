@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use cluster_tests::node_program::main_or_node;
+use processes::node_program::main_or_node;
 
 #[derive(Parser)]
 #[command(bin_name = "cargo x bench")]

@@ -10,11 +10,11 @@ use anyhow::{Context as _, Result, ensure};
 use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
 use clap::Args;
-use cluster_tests::cluster::Nodes as _;
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::ports::free_tcp_ports;
-use cluster_tests::process::Process;
-use cluster_tests::wait::in_background;
+use processes::cluster::Nodes as _;
+use processes::node_program::NodeProgram;
+use processes::ports::free_tcp_ports;
+use processes::process::Process;
+use processes::wait::in_background;
 use replica::{Register, Replica, SessionId};
 use serde::Serialize;
 

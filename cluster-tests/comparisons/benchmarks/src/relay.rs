@@ -6,7 +6,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use cluster_tests::wait::run_for;
+use processes::wait::run_for;
 
 const CHUNK_BYTES_MAX: usize = 65_536;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::ports::free_tcp_ports;
-use cluster_tests::process::Process;
-use cluster_tests::scenario::Mode;
-use cluster_tests::tomcat::build_jar;
+use processes::client::Client;
+use processes::cluster::{Cluster, Nodes as _, Setup};
+use processes::node_program::NodeProgram;
+use processes::ports::free_tcp_ports;
+use processes::process::Process;
+use processes::scenario::Mode;
+use processes::tomcat::build_jar;
 use serde::Serialize;
 
 use crate::relay;

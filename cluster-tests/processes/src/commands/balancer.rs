@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use cluster_tests::addresses::NodeAddresses;
-use cluster_tests::balancer::Balancer;
+use processes::addresses::NodeAddresses;
+use processes::balancer::Balancer;
 use tokio::io::{AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 

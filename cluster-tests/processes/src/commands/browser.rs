@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::process::Process;
-use cluster_tests::wait::{TIMEOUT, wait_for, wait_until};
-use cluster_tests::webdriver::{Browser, BrowserPrograms};
-use cluster_tests::{forms, navigation};
+use processes::node_program::NodeProgram;
+use processes::process::Process;
+use processes::wait::{TIMEOUT, wait_for, wait_until};
+use processes::webdriver::{Browser, BrowserPrograms};
+use processes::{forms, navigation};
 use rustix::process::Signal;
 
 /// Relative to the workspace.

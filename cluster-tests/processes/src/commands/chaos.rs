@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use cluster_tests::chaos::{self, ChaosRun, ChaosSettings, PartitionLength, Summary};
-use cluster_tests::cluster::Credentials;
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::scenario::{Mode, StatusLine};
+use processes::chaos::{self, ChaosRun, ChaosSettings, PartitionLength, Summary};
+use processes::cluster::Credentials;
+use processes::node_program::NodeProgram;
+use processes::scenario::{Mode, StatusLine};
 use serde_json::json;
 
 /// Kills, pauses, restarts, drains and cuts off real nodes under load, over a bad network; ends most

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::Parser;
-use cluster_tests::node_program::{NodeProgram, build_optimised};
-use cluster_tests::scenario::{
+use processes::node_program::{NodeProgram, build_optimised};
+use processes::scenario::{
     Mode, Options, Scenario, ScenarioRun, Settings, StatusLine, print_table,
 };
 

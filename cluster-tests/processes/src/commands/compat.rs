@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
-use cluster_tests::compat::{
+use processes::compat::{
     Release, check_files, check_interfaces, check_programs, check_recorded_files,
 };
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::scenario::{
+use processes::node_program::NodeProgram;
+use processes::scenario::{
     Options, Scenario, ScenarioRun, Settings, StatusLine, print_table, upgrade_from,
 };
 

@@ -7,13 +7,13 @@ use std::thread::JoinHandle;
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
-use cluster_tests::cluster::{Nodes as _, node_name};
-use cluster_tests::compose::{
+use processes::cluster::{Nodes as _, node_name};
+use processes::compose::{
     BuildFolders, ContainerScenario, Containers, Engine, InstallOptions, build_image,
     project_prefix,
 };
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::scenario::{Mode, Options, ScenarioRun, Settings, StatusLine, print_table};
+use processes::node_program::NodeProgram;
+use processes::scenario::{Mode, Options, ScenarioRun, Settings, StatusLine, print_table};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Compose project for containers that outlive this program.

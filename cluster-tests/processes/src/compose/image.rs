@@ -76,7 +76,7 @@ pub fn build_image(engine: &Engine, folders: &BuildFolders) -> Result<()> {
     let root = context.join("root");
     compile_node(folders, &root)?;
     // This program is the balancer too.
-    copy_with_libraries(&std::env::current_exe()?, &root, "cluster-tests")?;
+    copy_with_libraries(&std::env::current_exe()?, &root, "processes")?;
     let file = folders.cluster_tests.join("Dockerfile");
     let (file, context) = (path_text(&file)?, path_text(&context)?);
     let user = format!("OWNER={}", container_user());

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name};
-use cluster_tests::wait::wait_until;
+use processes::client::Client;
+use processes::cluster::{Cluster, Nodes as _, Setup, node_name};
+use processes::wait::wait_until;
 use transport::hostile::HostileConnection;
 use transport::issue::CertAndKey;
 

@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use cluster_tests::client::{Client, CookieJar, Response};
-use cluster_tests::cluster::{Cluster, Nodes as _};
+use processes::client::{Client, CookieJar, Response};
+use processes::cluster::{Cluster, Nodes as _};
 use ureq::SendBody;
 
 use super::program;

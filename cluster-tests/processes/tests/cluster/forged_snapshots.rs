@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::client::{Client, CookieJar};
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup, voters};
-use cluster_tests::hostile::{Attack, ForgedList, Forgery, RunningAttack, StolenIdentity};
-use cluster_tests::wait::{TIMEOUT, run_for};
+use processes::client::{Client, CookieJar};
+use processes::cluster::{Cluster, Nodes as _, Setup, voters};
+use processes::hostile::{Attack, ForgedList, Forgery, RunningAttack, StolenIdentity};
+use processes::wait::{TIMEOUT, run_for};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 

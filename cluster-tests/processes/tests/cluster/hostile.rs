@@ -1,10 +1,10 @@
 //! Invalid data and unknown peers are refused and counted, and clients do not notice: promise P9.
 
 use bytes::Bytes;
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup};
-use cluster_tests::hostile::{DatagramFlood, StolenIdentity, frame};
-use cluster_tests::wait::{TIMEOUT, wait_until};
+use processes::client::Client;
+use processes::cluster::{Cluster, Nodes as _, Setup};
+use processes::hostile::{DatagramFlood, StolenIdentity, frame};
+use processes::wait::{TIMEOUT, wait_until};
 use tokio::time::timeout;
 use transport::hostile::HostileConnection;
 use transport::issue::{Ca, CertAndKey, Validity};

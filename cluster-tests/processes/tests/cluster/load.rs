@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use cluster_tests::balancer::Balancer;
-use cluster_tests::check::{Findings, check};
-use cluster_tests::cluster::{Cluster, Nodes as _};
-use cluster_tests::history::{FaultPeriod, History};
-use cluster_tests::load::{self, LoadProgress, LoadSettings};
+use processes::balancer::Balancer;
+use processes::check::{Findings, check};
+use processes::cluster::{Cluster, Nodes as _};
+use processes::history::{FaultPeriod, History};
+use processes::load::{self, LoadProgress, LoadSettings};
 
 use super::program;
 

@@ -13,11 +13,11 @@ mod operators;
 mod session_libraries;
 mod systemd;
 
-use cluster_tests::node_program::NodeProgram;
+use processes::node_program::NodeProgram;
 use tokio::runtime::Runtime;
 
 fn program() -> NodeProgram {
-    NodeProgram::at(env!("CARGO_BIN_EXE_cluster-tests"))
+    NodeProgram::at(env!("CARGO_BIN_EXE_processes"))
 }
 
 fn runtime() -> Runtime {

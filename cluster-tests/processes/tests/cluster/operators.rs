@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
-use cluster_tests::wait::{IsOver, in_background, run_for, wait_until};
 use membership_machine::RECOVER_AFTER_MS;
+use processes::client::Client;
+use processes::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
+use processes::wait::{IsOver, in_background, run_for, wait_until};
 
 use super::program;
 

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use cluster_tests::client::{Client, Response};
-use cluster_tests::cluster::{Cluster, Setup, node_name};
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::process::Process;
-use cluster_tests::wait::{TIMEOUT, wait_until};
+use processes::client::{Client, Response};
+use processes::cluster::{Cluster, Setup, node_name};
+use processes::node_program::NodeProgram;
+use processes::process::Process;
+use processes::wait::{TIMEOUT, wait_until};
 use rustix::process::Signal;
 use test_support::program::build_examples;
 

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use cluster_tests::client::Client;
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::ports::{free_tcp_ports, free_udp_ports};
-use cluster_tests::process::Process;
-use cluster_tests::wait::{TIMEOUT, wait_until};
+use processes::client::Client;
+use processes::node_program::NodeProgram;
+use processes::ports::{free_tcp_ports, free_udp_ports};
+use processes::process::Process;
+use processes::wait::{TIMEOUT, wait_until};
 use replica::config::generate_secret;
 use rustix::process::Signal;
 use test_support::program::build_examples;

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use sim::explore::{Bounds, Plan, explore};
+use protocol_sim::explore::{Bounds, Plan, explore};
 
 /// Explores small clusters exhaustively.
 #[derive(Parser)]

@@ -1,11 +1,11 @@
 //! `cargo x mutants`: disables every rule in turn and counts the seeds until a check fails, with
-//! fixed and with agreed views. `cargo x simulate --mutants` has the rules of whole replicas.
+//! fixed and with agreed views. `cargo x cluster-sim --mutants` has the rules of whole replicas.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use protocol::{Rule, Rules};
-use sim::{Scenario, Views, Violation, name_of};
+use protocol_sim::{Scenario, Views, Violation, name_of};
 
 const STORMS: [Views; 3] = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
 
@@ -18,7 +18,7 @@ fn suits(storm: Views, rule: Rule) -> bool {
 fn run(storm: Views, rule: Rule, seed: u64) -> Option<Violation> {
     // Only every fourth seed has a limit that refuses sign-ins.
     let seed = if rule == Rule::OneOwnerCounts { 4 * seed + 1 } else { seed };
-    sim::run(&Scenario { rules: Rules::without(rule), ..Scenario::of(storm) }, seed).err()
+    protocol_sim::run(&Scenario { rules: Rules::without(rule), ..Scenario::of(storm) }, seed).err()
 }
 
 /// Checks that the simulator detects every disabled rule.

@@ -1,6 +1,6 @@
 //! Exhaustive checks of small clusters: the protocol passes, and disabled rules are detected.
 
-use sim::explore::{Bounds, Explored, Plan, explore};
+use protocol_sim::explore::{Bounds, Explored, Plan, explore};
 
 fn explored(plan: &Plan, depth: usize) -> Explored {
     explore(plan, Bounds { depth, convergence_sample: 50 }, &|| true)

@@ -3,8 +3,8 @@
 
 use protocol::limits::TICK_MS;
 use protocol::{Lifecycle, Node};
+use protocol_sim::lockstep::{Lockstep, key, set};
 use session::{EndReason, SessionKey, Slot, UserName};
-use sim::lockstep::{Lockstep, key, set};
 
 const SHARDS: u16 = 16;
 

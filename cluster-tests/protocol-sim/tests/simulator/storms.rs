@@ -1,13 +1,13 @@
 //! Storms: runs with random faults; no promise may break. `cargo x ci --long` has many more.
 
-use sim::{CoveragePoint, FaultKind, Scenario, Views};
+use protocol_sim::{CoveragePoint, FaultKind, Scenario, Views};
 
 /// Nodes repeat a request only after a barrier, so every other seed does.
 // Tests rule repeat-only-dropped (B7), on a network that also loses and reorders the barriers.
 fn storm(scenario: &Scenario, seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let scenario = Scenario { barriers: seed % 2 == 1, ..scenario.clone() };
-        if let Err(violation) = sim::run(&scenario, seed) {
+        if let Err(violation) = protocol_sim::run(&scenario, seed) {
             panic!("{violation}\nreproduce: {}", scenario.command(seed));
         }
     }
@@ -57,7 +57,7 @@ fn the_same_seed_gives_an_identical_run() {
     let views = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
     for (seed, views) in (7..).zip(views) {
         let scenario = Scenario { trace: true, storm_ms: 20_000, ..Scenario::of(views) };
-        let trace = |_| sim::run(&scenario, seed).map(|report| report.trace);
+        let trace = |_| protocol_sim::run(&scenario, seed).map(|report| report.trace);
         let [first, second] = [0, 1].map(trace);
         let (first, second) = (first.expect("no violation"), second.expect("no violation"));
         assert!(first.len() > 1_000, "{} lines", first.len());
@@ -71,7 +71,8 @@ fn the_same_seed_gives_an_identical_run() {
 fn every_kind_of_fault_is_injected() {
     for views in [Views::Fixed, Views::AgreedBackups] {
         let quiet = Scenario { faults: Vec::new(), storm_ms: 20_000, ..Scenario::of(views) };
-        let run = |scenario: &Scenario, seed| sim::run(scenario, seed).expect("no violation");
+        let run =
+            |scenario: &Scenario, seed| protocol_sim::run(scenario, seed).expect("no violation");
         assert!(run(&quiet, 1).commits > 200);
         for kind in FaultKind::possible(views) {
             // A seed draws a kind with a probability of 35%, so one of twenty seeds must show it.
@@ -98,7 +99,8 @@ fn membership_faults_cause_their_situations() {
     for (kind, point) in pairs {
         let faults = vec![kind, FaultKind::Crash];
         let scenario = Scenario { faults, ..Scenario::of(Views::AgreedBackups) };
-        let meets = |seed| sim::run(&scenario, seed).expect("no violation").coverage.has(point);
+        let meets =
+            |seed| protocol_sim::run(&scenario, seed).expect("no violation").coverage.has(point);
         assert!((0..60).any(meets), "{kind:?} never causes: {}", point.text());
     }
 }

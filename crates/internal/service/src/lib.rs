@@ -1,6 +1,6 @@
 //! The web service that `replica-node` runs. It uses only the public API of `replica`.
 //!
-//! It is a separate crate so that release builds need not optimise the commands of `replica-node`.
+//! The simulator and the benchmarks serve these routes too, without the commands of `replica-node`.
 //! It sets the global allocator, so do not depend on it from your own service.
 //!
 //! ```text

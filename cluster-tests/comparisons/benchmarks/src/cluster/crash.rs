@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tests::client::Client;
-use cluster_tests::cluster::{Cluster, Nodes as _};
-use cluster_tests::wait::run_for;
+use processes::client::Client;
+use processes::cluster::{Cluster, Nodes as _};
+use processes::wait::run_for;
 use serde::Serialize;
 
 use crate::load::quantile_ms;

@@ -11,9 +11,9 @@ use anyhow::{Context as _, Result};
 use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
 use clap::Args;
-use cluster_tests::cluster::{Nodes as _, Setup};
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::scenario::Mode;
+use processes::cluster::{Nodes as _, Setup};
+use processes::node_program::NodeProgram;
+use processes::scenario::Mode;
 use serde::Serialize;
 
 use crate::load::{self, Load};

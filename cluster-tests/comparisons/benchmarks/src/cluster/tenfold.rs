@@ -1,9 +1,9 @@
 //! What a session costs when sessions have ten times the usual size and number.
 
 use anyhow::{Context as _, Result};
-use cluster_tests::cluster::Nodes as _;
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::scenario::Mode;
+use processes::cluster::Nodes as _;
+use processes::node_program::NodeProgram;
+use processes::scenario::Mode;
 use serde::Serialize;
 
 use crate::load::{Crowd, Load};

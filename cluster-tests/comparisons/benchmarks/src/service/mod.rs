@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use bench::{Output, Progress};
 use clap::{Args, ValueEnum as _};
-use cluster_tests::node_program::NodeProgram;
-use cluster_tests::wait::run_for;
+use processes::node_program::NodeProgram;
+use processes::wait::run_for;
 use serde::Serialize;
 
 use crate::load::{self, Load, Measurement, Mix, quantile_ms};

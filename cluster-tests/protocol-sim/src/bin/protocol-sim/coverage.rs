@@ -1,8 +1,8 @@
-//! `cargo x sim --coverage`: counts the seeds that reach each situation.
+//! `cargo x protocol-sim --coverage`: counts the seeds that reach each situation.
 
 use std::process::ExitCode;
 
-use sim::{CoveragePoint, Scenario, Views};
+use protocol_sim::{CoveragePoint, Scenario, Views};
 
 /// With this many seeds, every situation must occur.
 const FULL_COVERAGE_SEEDS: u64 = 10_000;
@@ -14,7 +14,7 @@ pub(crate) fn run(scenario: &Scenario, seeds: std::ops::Range<u64>) -> ExitCode 
     let mut hits = vec![0_u64; CoveragePoint::ALL.len()];
     let mut violations = 0_u64;
     for seed in seeds {
-        match sim::run(scenario, seed) {
+        match protocol_sim::run(scenario, seed) {
             Ok(report) => {
                 for (hits, point) in hits.iter_mut().zip(CoveragePoint::ALL) {
                     *hits += u64::from(report.coverage.has(*point));

@@ -1,4 +1,4 @@
-//! `cargo x sim`: runs many seeds, or reproduces one.
+//! `cargo x protocol-sim`: runs many seeds, or reproduces one.
 
 #![allow(
     clippy::disallowed_types,
@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use sim::{FaultKind, Scenario, Views};
+use protocol_sim::{FaultKind, Scenario, Views};
 
 /// Runs the simulated cluster.
 #[derive(Parser)]
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
     let stdout = std::io::stdout();
     for seed in from..from + seeds {
         let mut out = stdout.lock();
-        match sim::run(&scenario, seed) {
+        match protocol_sim::run(&scenario, seed) {
             Ok(report) => {
                 ticks += report.ticks;
                 for line in report.trace {
