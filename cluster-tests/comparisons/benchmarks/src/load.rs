@@ -51,6 +51,8 @@ pub(crate) enum Mix {
     FewWrites,
     /// The same in sessions with a further value of [`LARGE_BYTES`].
     FewWritesLarge,
+    /// The same after a request for this path, which fills the session.
+    FewWritesAfter(&'static str),
     OnlyReads,
 }
 
@@ -123,6 +125,8 @@ pub(crate) fn use_sessions(
         client.get_ok(node, &login_path(&format!("user{number}-{}", fastrand::u32(..))))?;
         if load.mix == Mix::FewWritesLarge {
             client.get_ok(node, &format!("/set?k=large&v={}", "x".repeat(LARGE_BYTES)))?;
+        } else if let Mix::FewWritesAfter(path) = load.mix {
+            client.get_ok(node, path)?;
         }
         *session.jar.lock() = client.jar;
     }
@@ -442,7 +446,7 @@ impl<'s> SessionClient<'s> {
         let writes_in_ten = match mix {
             Mix::OnlyWrites => 10,
             Mix::HalfWrites => 5,
-            Mix::FewWrites | Mix::FewWritesLarge => 1,
+            Mix::FewWrites | Mix::FewWritesLarge | Mix::FewWritesAfter(_) => 1,
             Mix::OnlyReads => 0,
         };
         let answered = match (fastrand::u8(..10) < writes_in_ten, fastrand::bool()) {

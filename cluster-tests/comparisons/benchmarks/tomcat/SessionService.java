@@ -6,6 +6,9 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 import org.apache.catalina.Context;
@@ -32,6 +35,11 @@ public final class SessionService extends HttpServlet {
     private static final String USER = "user";
     private static final String COUNT = "count";
     private static final int POLL_MS = 20;
+
+    /** A filled session has ten further attributes, of 5 kB each. */
+    private static final List<String> PARTS = List.of("0 1 2 3 4 5 6 7 8 9".split(" "));
+    private static final int LINES_PER_PART = 50;
+    private static final int LINE_BYTES = 100;
 
     public static void main(String[] arguments) throws Exception {
         // Loggers are garbage collected, and lose their level, unless a reference is kept.
@@ -149,7 +157,17 @@ public final class SessionService extends HttpServlet {
             HttpSession session)
             throws IOException {
         Integer count = (Integer) session.getAttribute(COUNT);
+        if (session.getAttribute(PARTS.get(0)) != null) {
+            useParts(session, path.equals("/set") || path.equals("/incr"));
+        }
         switch (path) {
+            case "/strings":
+            case "/lists":
+                for (String name : PARTS) {
+                    session.setAttribute(name, newPart(path.equals("/lists")));
+                }
+                answer(response, 200, "ok");
+                break;
             case "/set":
                 session.setAttribute(request.getParameter("k"), request.getParameter("v"));
                 answer(response, 200, "ok");
@@ -173,6 +191,27 @@ public final class SessionService extends HttpServlet {
             default:
                 answer(response, 404, "not found");
         }
+    }
+
+    /** Reads all parts. A request that writes also replaces one part. */
+    private static void useParts(HttpSession session, boolean writes) {
+        boolean hasLists = false;
+        for (String name : PARTS) {
+            hasLists |= session.getAttribute(name) instanceof List;
+        }
+        if (writes) {
+            String name = PARTS.get(ThreadLocalRandom.current().nextInt(PARTS.size()));
+            session.setAttribute(name, newPart(hasLists));
+        }
+    }
+
+    private static Object newPart(boolean isList) {
+        List<String> lines = new ArrayList<>();
+        for (int line = 0; line < LINES_PER_PART; line++) {
+            String number = Integer.toString(ThreadLocalRandom.current().nextInt());
+            lines.add(number + "x".repeat(LINE_BYTES - number.length()));
+        }
+        return isList ? lines : String.join("", lines);
     }
 
     private static void answer(HttpServletResponse response, int status, String text)

@@ -22,6 +22,10 @@ pub(super) enum LoadName {
     FewWrites,
     /// The same in sessions of 4 kB
     Large,
+    /// Tomcat with sticky routing: a page reads ten strings of 5 kB, and one in ten replaces one
+    Pages,
+    /// The same with lists, which can change in place
+    ListPages,
     /// No request writes
     Reads,
     /// Logins without a cookie
@@ -46,6 +50,9 @@ impl LoadName {
             Self::FewWrites => {
                 !kind.is_tomcat() || matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
+            Self::Pages | Self::ListPages => {
+                matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
+            }
             Self::Large | Self::Reads | Self::ReplacingLogins => !kind.is_tomcat(),
             Self::Distant => !kind.is_tomcat() && kind.copies_per_session() > 0,
             Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
@@ -54,10 +61,12 @@ impl LoadName {
 }
 
 /// The loads that are compared by their requests per processor second, and their titles.
-const COMPARED: [(LoadName, &str); 7] = [
+const COMPARED: [(LoadName, &str); 9] = [
     (LoadName::HalfWrites, "half writes"),
     (LoadName::FewWrites, "one write in ten"),
     (LoadName::Large, "one write in ten, 4 kB sessions"),
+    (LoadName::Pages, "sticky pages, 50 kB of strings"),
+    (LoadName::ListPages, "sticky pages, 50 kB of lists"),
     (LoadName::Reads, "reads only"),
     (LoadName::Logins, "logins"),
     (LoadName::ReplacingLogins, "logins that replace a session"),

@@ -282,6 +282,7 @@ fn measure(
     let servers = &contender.servers;
     let load = settings.half_writes()?;
     let logins = Load { clients: settings.login_clients, ..load };
+    let sticky = Load { is_sticky: true, ..load };
     let run = |servers, load| load::use_sessions(servers, load, || Ok(()));
     let measured = match name {
         LoadName::HalfWrites => {
@@ -292,6 +293,8 @@ fn measure(
         }
         LoadName::FewWrites => run(servers, Load { mix: Mix::FewWrites, ..load })?,
         LoadName::Large => run(servers, Load { mix: Mix::FewWritesLarge, ..load })?,
+        LoadName::Pages => run(servers, Load { mix: Mix::FewWritesAfter("/strings"), ..sticky })?,
+        LoadName::ListPages => run(servers, Load { mix: Mix::FewWritesAfter("/lists"), ..sticky })?,
         LoadName::Reads => run(servers, Load { mix: Mix::OnlyReads, ..load })?,
         LoadName::Logins => load::log_in(servers, logins, u64::MAX)?,
         LoadName::ReplacingLogins => load::replace_sessions(servers, logins)?,

@@ -112,6 +112,8 @@ fn rounds_json(contender: &Contender) -> Value {
         let others = json!({
             "few_writes": load(LoadName::FewWrites),
             "large": load(LoadName::Large),
+            "pages": load(LoadName::Pages),
+            "list_pages": load(LoadName::ListPages),
             "reads": load(LoadName::Reads),
             "distant": load(LoadName::Distant),
         });
