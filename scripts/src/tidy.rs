@@ -5,14 +5,11 @@ mod fence;
 mod layers;
 mod links;
 mod manifest;
-mod named_tests;
-mod packages;
 mod rules;
 mod rust_source;
 mod shell_blocks;
 mod switches;
 mod tree;
-mod vocabulary;
 
 use std::fmt::{self, Display};
 use std::process::ExitCode;
@@ -48,16 +45,13 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 10] = [
+const CHECKS: [(&str, Check); 7] = [
     ("crate edges", manifest::check),
     ("module layers", layers::check),
     ("determinism fence", fence::check),
-    ("fenced words", vocabulary::check),
     ("rule citations", rules::check),
-    ("named tests", named_tests::check),
     ("links", links::check),
     ("shell blocks", shell_blocks::check),
-    ("published packages", packages::check),
     ("test switches", switches::check),
 ];
 

@@ -29,8 +29,7 @@ pub(crate) struct Word<'a> {
     /// Starts at 1.
     pub(crate) line: usize,
     pub(crate) text: &'a str,
-    /// The code before and after it, including blanks.
-    pub(crate) before: &'a str,
+    /// The code after it, including blanks.
     pub(crate) after: &'a str,
 }
 
@@ -52,7 +51,6 @@ impl RustSource {
         self.words.iter().map(|(line, range)| Word {
             line: *line,
             text: &self.code[range.clone()],
-            before: &self.code[..range.start],
             after: &self.code[range.end..],
         })
     }
