@@ -8,8 +8,8 @@ use replica_stores::ReplicaStore;
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::{Session, SessionManagerLayer};
 
-use crate::logins::{LOGIN, all_layered_sites, default_store, layered_sites, sites, store};
 use crate::scripted::{Jar, Setup, Site};
+use crate::sites::{LOGIN, all_layered_sites, default_store, layered_sites, sites, store};
 
 async fn post(jar: &mut Jar, site: &Site, path: &str) -> String {
     let answer = jar.request_from("same-origin", site, "POST", path).await;

@@ -5,7 +5,7 @@ use futures_util::stream;
 use replica::Replica;
 use replica::testing::Browser;
 
-use crate::logins::{default_store, page};
+use crate::sites::{default_store, page};
 
 #[tokio::test]
 async fn a_body_of_tower_sessions_is_personal_and_its_flush_holds() {
