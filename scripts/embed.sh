@@ -312,7 +312,7 @@ block docs/operate/monitoring.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
 add_dependencies docs/use/apis.md "cargo add tower-http"
-add_dependencies docs/use/tests.md "--features testing"
+add_dependencies docs/use/how-to.md "--features testing"
 cargo build
 mkdir tests
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
