@@ -89,9 +89,22 @@ guide_modules() {
         !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/[ -]/, "_", name); number = 0 }
         /^```rust/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
         /^```/ && on { on = 0; print "}" }
-        on && /^(async fn|fn|const|struct) / { printf "pub " }
+        on && /^(async fn|fn|const|mod|struct) / { printf "pub " }
         on { print }
     ' "$repo"/docs/use/*.md
+}
+
+# Prints the one file that a reader of the guide ends with: the program of the README, with the
+# guide's change of its router, and all blocks of the guide after it.
+pasted_guide() {
+    local program change before after
+    program=$(block README.md 'fn main')
+    change=$(block docs/use/guide.md '.merge(')
+    before=$(sed -n 's/^[- ]//p' <<<"$change")
+    after=$(sed -n 's/^[+ ]//p' <<<"$change")
+    [[ $program == *"$before"* ]] || fail "the README lacks the lines that the guide changes"
+    echo "${program/"$before"/"$after"}"
+    awk '/^```/ { on = /^```rust/; next } on' "$repo/docs/use/guide.md"
 }
 
 # Prints all digits but the last of ten free ports, below the range that the system assigns.
@@ -214,6 +227,28 @@ examples() {
     expect job "100 %: Q1 Q2 Q3 Q4" "$(<report)"
 }
 
+# expect_status STATUS PATH [ARGUMENT]…
+expect_status() {
+    expect "$2" "$1" "$(visit 0 "${@:2}" --no-fail --output /dev/null --write-out '%{http_code}')"
+}
+
+use_pasted_guide() {
+    echo "== the guide in one file"
+    DEMO_PASSWORD=lovelace target/debug/examples/pasted >"$work/pasted.log" 2>&1 &
+    wait_for "it serves" visit 0 /health
+    expect_status 401 /orders
+    expect "the login" "Hello, ada." "$(visit 0 /login --location --data 'user=ada&password=lovelace')"
+    expect_status 403 /logout --request POST --header 'Sec-Fetch-Site: cross-site'
+    expect_status 403 /admin
+    local path
+    for path in / /shop /orders /address /settings; do
+        expect_status 200 "$path"
+    done
+    kill $!
+    expect_clean_end $!
+    rm other
+}
+
 containers() {
     echo "== containers"
     local log=$work/containers.log balancer node left
@@ -313,8 +348,10 @@ block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
 add_dependencies docs/use/apis.md "cargo add tower-http"
 add_dependencies docs/use/how-to.md "--features testing"
+mkdir examples tests
+pasted_guide >examples/pasted.rs
 cargo build
-mkdir tests
+cargo build --example pasted
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
 cargo test --test guide --no-run
 [[ $option != --only-build ]] || exit 0
@@ -328,6 +365,7 @@ DEMO_PASSWORD=$(openssl rand -hex 8) timeout $((10 * PATIENCE_SECONDS)) \
     cargo test --test guide -- --nocapture >"$work/guide.log" 2>&1
 grep -q "ada signed in" "$work/guide.log" || fail "the guide's audit prints no sign-in"
 grep "^test result" "$work/guide.log"
+use_pasted_guide
 
 echo "== alone, with metrics and with settings that it does not read"
 echo 'replication.ack = "all"' >node.toml

@@ -12,7 +12,7 @@ use axum::handler::Handler;
 use axum::routing::get;
 use axum::{Form, Router};
 use replica::testing::{Browser, cluster};
-use replica::{AuthUser, Replica, Session, SessionLayer};
+use replica::{AuthUser, Replica, SameOriginLayer, Session, SessionLayer, Set};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -25,6 +25,11 @@ async fn node() -> Replica {
 /// An application with one handler.
 fn page<T: 'static>(node: &Replica, handler: impl Handler<T, Replica>) -> Router {
     Router::new().fallback(handler).layer(SessionLayer::new(node)).with_state(node.clone())
+}
+
+/// An application with the routes of one module of the guide.
+fn site(node: &Replica, routes: Router) -> Router {
+    routes.layer(SameOriginLayer::new()).layer(SessionLayer::new(node))
 }
 
 async fn name(AuthUser(user): AuthUser) -> String {
@@ -50,11 +55,12 @@ fn with_header(method: &str, path: &str, name: &str, value: &str) -> Request {
 async fn a_cart_fills_and_empties() {
     let node = node().await;
     let mut browser = Browser::default();
-    let answer = browser.get(&page(&node, attributes_1::shop), "/").await;
-    assert_eq!(answer.body(), "1 articles, theme light");
-    browser.get(&page(&node, attributes_1::check_out), "/").await;
+    let shop = site(&node, attributes_1::shop::routes());
+    assert_eq!(browser.get(&shop, "/shop").await.body(), "1 articles, theme light");
     let count =
-        async |session: Session| session.items(attributes_1::CART).unwrap().len().to_string();
+        async |session: Session| session.items(Set::<u64>::new("cart")).unwrap().len().to_string();
+    assert_eq!(browser.get(&page(&node, count), "/").await.body(), "1");
+    browser.post(&shop, "/shop", "").await;
     assert_eq!(browser.get(&page(&node, count), "/").await.body(), "0");
 }
 
@@ -93,7 +99,7 @@ async fn a_value_of_the_previous_deploy_is_read() {
 
 #[tokio::test]
 async fn only_the_right_password_signs_in_and_only_an_own_page_signs_out() {
-    let app = sign_in_and_out_1::app(&node().await);
+    let app = site(&node().await, sign_in_and_out_1::accounts::routes());
     let mut browser = Browser::default();
     assert!(browser.get(&app, "/login").await.body().starts_with("<form"));
     let right = std::env::var("DEMO_PASSWORD").unwrap();
@@ -111,9 +117,9 @@ async fn only_the_right_password_signs_in_and_only_an_own_page_signs_out() {
 #[tokio::test]
 async fn a_protected_router_is_for_users() {
     let node = node().await;
-    let app = protect_a_router_1::app(&node);
+    let app = site(&node, protect_a_router_1::orders::routes());
     let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
-    for (path, for_visitor) in [("/orders", 401), ("/invoices", 401), ("/", 200)] {
+    for (path, for_visitor) in [("/orders", 401), ("/invoices", 401), ("/prices", 200)] {
         assert_eq!(Browser::default().get(&app, path).await.status(), for_visitor);
         assert_eq!(ada.get(&app, path).await.status(), 200);
     }
@@ -122,11 +128,11 @@ async fn a_protected_router_is_for_users() {
 #[tokio::test]
 async fn only_the_role_admin_sees_all_orders() {
     let node = node().await;
-    let app = roles_1::admin_routes().layer(SessionLayer::new(&node));
+    let app = site(&node, roles_1::admin::routes());
     let mut browser = Browser::default();
     assert_eq!(browser.get(&app, "/admin").await.status(), 401);
     for (role, status) in [("admin", 200), ("customer", 403)] {
-        let login = async move |session: Session| roles_1::sign_in_as(&session, "ada", role);
+        let login = async move |session: Session| roles_1::admin::sign_in_as(&session, "ada", role);
         browser.get(&page(&node, login), "/").await;
         assert_eq!(browser.get(&app, "/admin").await.status(), status);
     }
@@ -135,13 +141,13 @@ async fn only_the_role_admin_sees_all_orders() {
 #[tokio::test]
 async fn a_message_is_shown_once() {
     let node = node().await;
-    let home = page(&node, a_message_after_a_redirect_1::home);
+    let app = site(&node, a_message_after_a_redirect_1::address::routes());
     let mut browser = Browser::default();
-    browser.get(&home, "/").await;
+    browser.get(&app, "/address").await;
     assert!(browser.cookies.is_empty(), "looking for a message starts no session");
-    browser.post(&page(&node, a_message_after_a_redirect_1::save), "/", "").await;
-    assert_eq!(browser.get(&home, "/").await.body(), "Your address is saved.");
-    assert_eq!(browser.get(&home, "/").await.body(), "");
+    browser.post(&app, "/address", "").await;
+    assert_eq!(browser.get(&app, "/address").await.body(), "Your address is saved.");
+    assert_eq!(browser.get(&app, "/address").await.body(), "");
 }
 
 #[tokio::test]
@@ -201,11 +207,12 @@ async fn a_failed_mutation_signs_nobody_in_and_undoes_no_logout() {
 async fn a_form_needs_its_token() {
     let node = node().await;
     let mut browser = Browser::default();
-    let form = browser.get(&page(&node, tokens_1::form), "/").await.into_body();
+    let app = site(&node, tokens_1::settings::routes());
+    let form = browser.get(&app, "/settings").await.into_body();
     let right = form.split('\'').nth(1).unwrap();
     for (token, status) in [("wrong", 403), (right, 200)] {
         let form = Form([("csrf", token), ("theme", "dark")]);
-        assert_eq!(browser.post(&page(&node, tokens_1::save), "/", form).await.status(), status);
+        assert_eq!(browser.post(&app, "/settings", form).await.status(), status);
     }
 }
 
