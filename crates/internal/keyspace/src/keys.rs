@@ -64,6 +64,15 @@ impl<H: Host> Keyspace<H> {
             }
             let excludes_rivals =
                 only.nx || only.gt || only.lt || after == NEVER || after <= entry.now;
+            let is_provisional = before == NEVER;
+            if is_provisional
+                && !excludes_rivals
+                && entry.live.iter().all(|record| record.expiry() == after)
+            {
+                // An earlier write of this transaction has stored the expiry.
+                self.forget_provisional(key);
+                return Ok(true);
+            }
             if excludes_rivals && claim.is_pending() {
                 claim.wait().await?;
                 continue;

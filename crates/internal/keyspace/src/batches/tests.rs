@@ -56,6 +56,20 @@ async fn create_keys(keys: &Keyspace) {
 }
 
 #[tokio::test]
+async fn a_transaction_stores_a_new_hash_and_its_expiry_in_one_write() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    let batch = keys.begin_transaction(Turns(Vec::new()), &[(KEY, HOUR)]);
+    batch.keys().hash_set(KEY, &[(b"f", b"v")]).await.unwrap();
+    let written = keys.entry(KEY).await.unwrap().live[0].last_write();
+    host.advance_clock(LEASE);
+    batch.keys().end_planned_expiry(KEY);
+    assert_eq!(batch.keys().expire(KEY, HOUR, ExpireIf::default()).await, Ok(true));
+    assert_eq!(keys.entry(KEY).await.unwrap().live[0].last_write(), written);
+    assert_eq!(life_ms(batch.keys(), KEY).await, Some(HOUR_MS));
+}
+
+#[tokio::test]
 async fn the_new_keys_of_a_crashed_script_expire_with_its_turn() {
     let host = TestHost::new();
     let keys = host.keyspace();
