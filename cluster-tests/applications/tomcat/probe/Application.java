@@ -49,6 +49,9 @@ final class Application extends HttpServlet implements HttpSessionListener, Http
     /** Whether each new session gets a first attribute from a listener. */
     volatile boolean greetsSessions;
 
+    /** What a listener does before the end of a session is noted. */
+    volatile Runnable atEnd = () -> {};
+
     /** An attribute that notes its own events. */
     static final class Badge implements HttpSessionBindingListener, Serializable {
         private static final long serialVersionUID = 1L;
@@ -165,6 +168,7 @@ final class Application extends HttpServlet implements HttpSessionListener, Http
 
     @Override
     public void sessionDestroyed(HttpSessionEvent event) {
+        atEnd.run();
         HttpSession session = event.getSession();
         events.add("destroyed " + session.getAttribute("user"));
         registry.remove(session.getId());

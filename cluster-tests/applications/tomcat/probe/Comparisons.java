@@ -6,6 +6,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.catalina.Host;
 import org.apache.catalina.Valve;
 import org.apache.catalina.authenticator.SingleSignOn;
+import org.apache.catalina.valves.rewrite.RewriteValve;
 
 /** The same requests for DeltaManager and for our manager. docs/use/tomcat.md lists the differences. */
 final class Comparisons {
@@ -16,6 +17,9 @@ final class Comparisons {
     private static final int A = Pair.A;
     private static final int B = Pair.B;
     private static final int USERS = 20;
+
+    /** A running request may miss the changes of another Tomcat for 200 ms. */
+    private static final long SLOW_REQUEST_MS = 250;
 
     /** Each entry is one request. Together they use the whole of HttpSession. */
     private static final List<String> TOUR = List.of("create state", "state names",
@@ -56,6 +60,18 @@ final class Comparisons {
         both("a failover changes the route", "a b ada b ada a", Comparisons::failover);
         both("a listener of new sessions resets nothing", "second second", Comparisons::greeting);
         both("a change in place unbinds nothing", List.of(), pair -> bindings(pair, "add:card:2"));
+        both("a change in place undoes no removal", "null null",
+                pair -> overlap(pair, "badge:x:1", "add:x:2 hold", "remove:x"));
+        both("a change in place undoes no replacement", "[3] [3]",
+                pair -> overlap(pair, "badge:x:1", "add:x:2 hold", "badge:x:3"));
+        both("a list that a worker changes can be removed elsewhere", "null", Comparisons::removedJob);
+        both("a slow request sets the earlier value again", "1 1",
+                pair -> overlap(pair, "set:x:1", "hold set:x:1", "set:x:2"));
+        both("a slow request removes what was set elsewhere", "null null",
+                pair -> overlap(pair, "names", "hold remove:x", "set:x:2"));
+        both("a missing class inside of a value fails no request", "", Comparisons::missingClass);
+        both("RewriteValve keeps routes and applications apart", "ada b nobody",
+                pair -> withRoutes(pair, Comparisons::rewrite));
 
         differ("a change in place is shared before a flush", "[0]", "[0, 1]", Comparisons::flushedBean);
         differ("a value that stays holds no other value back", "null", "1", Comparisons::neighbour);
@@ -239,6 +255,34 @@ final class Comparisons {
         return poll + " " + browser.run(B, "get:list");
     }
 
+    private static Object removedJob(Pair pair) throws Exception {
+        Browser browser = pair.deploy().browser();
+        browser.run(A, "create job:list");
+        browser.run(A, "work:list");
+        browser.run(B, "remove:list");
+        return browser.run(A, "get:list");
+    }
+
+    private static Object missingClass(Pair pair) throws Exception {
+        Browser browser = pair.deploy().browser();
+        browser.run(A, "create job:list");
+        return browser.run(A, "unlinked:list");
+    }
+
+    /** B serves a request while one on A holds. Returns the attribute `x` of both Tomcats. */
+    private static Object overlap(Pair pair, String first, String onA, String onB) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browser();
+        browser.run(A, "create " + first);
+        Future<String> slow = browser.runInBackground(A, onA);
+        awaitHold(site, A);
+        browser.run(B, onB);
+        Thread.sleep(SLOW_REQUEST_MS);
+        site.application(A).released.release();
+        Probe.expect("", slow.get());
+        return browser.run(A, "get:x") + " " + browser.run(B, "get:x");
+    }
+
     private static Site deployVersion(Pair pair, String path, int version) throws Exception {
         return pair.deploy(path, context -> {
             context.setName(path + "##" + version);
@@ -315,6 +359,26 @@ final class Comparisons {
             story += " " + route(browser) + " " + browser.get(B, "account") + " " + route(browser);
             return story + " " + browser.get(A, "account") + " " + route(browser);
         });
+    }
+
+    private static Object rewrite(Pair pair) throws Exception {
+        Site front = pair.deploy();
+        Site site = pair.deploy();
+        Browser browser = site.browser();
+        browser.run(A, "create set:user:ada");
+        Browser stranger = front.browser();
+        stranger.run(B, "create set:user:bea");
+        RewriteValve valve = new RewriteValve();
+        Host host = pair.tomcats.get(B).getHost();
+        host.getPipeline().addValve(valve);
+        try {
+            valve.setConfiguration("RewriteRule ^" + front.path + "(.*)$ " + site.path + "$1");
+            Browser rewritten = browser.copyFor(front);
+            return rewritten.run(B, "get:user") + " " + route(rewritten) + " "
+                    + stranger.run(B, "get:user");
+        } finally {
+            host.getPipeline().removeValve(valve);
+        }
     }
 
     private void parallelFailover() throws Exception {

@@ -1,3 +1,4 @@
+import jakarta.servlet.http.HttpSession;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
@@ -10,8 +11,10 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.function.Consumer;
 import org.apache.catalina.Context;
+import org.apache.catalina.DistributedManager;
 import org.apache.catalina.connector.Connector;
 import org.apache.catalina.valves.AccessLogValve;
 import org.apache.coyote.http2.Http2Protocol;
@@ -42,6 +45,8 @@ final class Outages {
         check("a failed write gives 503 with HTTP/2 and AJP", this::otherProtocols);
         check("a failed write fails the parallel request that made it", this::parallelWrite);
         check("parallel requests wait for a hanging node together", this::hang);
+        check("a creation that is cut short leaves no session without a timeout", this::cutCreation);
+        check("a reader with a lock of the application waits for no listener", this::lockedReader);
     }
 
     private void check(String name, Probe.Check check) {
@@ -210,6 +215,51 @@ final class Outages {
         site.application(A).released.release();
         String answer = slow.get();
         Probe.expect(answer.isEmpty() ? "[slow]" : "[]", browser.run(B, "names"));
+    }
+
+    private void cutCreation() throws Exception {
+        Site site = deploy(context -> {});
+        relay.mode = Relay.Mode.CLOSE_AT_EXPIRY;
+        Probe.expect("status 503", site.browser().run(A, "create"));
+        relay.mode = Relay.Mode.PASS;
+        Probe.expect(0, ((DistributedManager) site.manager(A)).getActiveSessionsFull());
+    }
+
+    /** An application lists its users under a lock, which its listener of ends takes too. */
+    private void lockedReader() throws Exception {
+        Site site = deploy(context -> {});
+        Browser browser = site.browser();
+        browser.run(A, "create");
+        HttpSession session = site.manager(A).findSession(browser.id()).getSession();
+        List<HttpSession> users = new ArrayList<>(List.of(session));
+        site.application(A).atEnd = () -> {
+            synchronized (users) {
+                users.clear();
+            }
+        };
+        Thread finder = new Thread(new FutureTask<>(() -> session.getAttribute("user")));
+        Thread reader = new Thread(new FutureTask<>(() -> {
+            synchronized (users) {
+                return session.getAttribute("user");
+            }
+        }));
+        // This manager does not use the relay.
+        Context direct = pair.newContext(B, site.path);
+        pair.tomcats.get(B).getHost().removeChild(site.contexts.get(B));
+        pair.tomcats.get(B).getHost().addChild(direct);
+        relay.gate.acquire();
+        try {
+            browser.run(B, "invalidate");
+            long before = relay.roundTrips.get();
+            finder.start();
+            Probe.await("the finder asks the node", () -> relay.roundTrips.get() > before);
+            reader.start();
+            Probe.await("the reader waits", () -> reader.getState() == Thread.State.BLOCKED);
+        } finally {
+            relay.gate.release();
+        }
+        Probe.await("both threads end", () -> !finder.isAlive() && !reader.isAlive());
+        Probe.expect(List.of(), users);
     }
 
     private void hang() throws Exception {

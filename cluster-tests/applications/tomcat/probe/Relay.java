@@ -3,16 +3,20 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.charset.StandardCharsets;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 
 /** Stands between a manager and its node, counts, and fails on request. */
 final class Relay {
-    enum Mode { PASS, HANG, CLOSE, CLOSE_AT_WRITES }
+    enum Mode { PASS, HANG, CLOSE, CLOSE_AT_WRITES, CLOSE_AT_EXPIRY }
 
     final AtomicLong roundTrips = new AtomicLong();
     final AtomicLong bytesFromNode = new AtomicLong();
     volatile Mode mode = Mode.PASS;
+
+    /** All bytes wait while a check holds the permit. */
+    final Semaphore gate = new Semaphore(1);
 
     private final ServerSocket server;
 
@@ -55,7 +59,15 @@ final class Relay {
                 if (mode == Mode.CLOSE || (mode == Mode.CLOSE_AT_WRITES && text.contains("HSET"))) {
                     return;
                 }
+                if (mode == Mode.CLOSE_AT_EXPIRY && text.contains("PEXPIRE")) {
+                    // The node gets the commands before that one, and its answer closes the sockets.
+                    count = text.indexOf("PEXPIRE");
+                } else if (mode == Mode.CLOSE_AT_EXPIRY && !isToNode) {
+                    return;
+                }
                 if (mode != Mode.HANG) {
+                    gate.acquireUninterruptibly();
+                    gate.release();
                     to.getOutputStream().write(buffer, 0, count);
                 }
             }

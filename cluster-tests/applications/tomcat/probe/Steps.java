@@ -38,6 +38,15 @@ final class Steps {
         }
     }
 
+    /** Behaves like a class that names an optional library, which the application lacks. */
+    private static final class Unlinked implements Serializable {
+        private static final long serialVersionUID = 1L;
+
+        private void writeObject(ObjectOutputStream output) {
+            throw new NoClassDefFoundError("optional/Library");
+        }
+    }
+
     private static final int HOLD_SECONDS_MAX = 60;
 
     private final Application application;
@@ -140,6 +149,8 @@ final class Steps {
             case "work":
                 List<Object> list = (List<Object>) session.getAttribute(name);
                 return list.add(new Busy(list));
+            case "unlinked":
+                return ((List<Object>) session.getAttribute(name)).add(new Unlinked());
             case "rest":
                 ((Busy) ((List<Object>) session.getAttribute(name)).get(0)).isWorking = false;
                 return true;

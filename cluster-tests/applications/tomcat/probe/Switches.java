@@ -1,5 +1,9 @@
+import java.util.Arrays;
+import java.util.Comparator;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.logging.Handler;
 import java.util.logging.Level;
 import java.util.logging.LogRecord;
@@ -22,6 +26,62 @@ final class Switches {
 
     void run() {
         Probe.check("the switch keeps logins and logouts", this::switchOver);
+        Probe.check("a request across the switch stores only its own changes", this::slowRequest);
+        Probe.check("a request during a logout copies nothing for the switch", this::slowLogout);
+        Probe.check("a timeout on one old Tomcat ends no session after the switch", this::oldTimeout);
+    }
+
+    private Site deployWithValve() throws Exception {
+        return restartWithValve(delta.deploy(), new Relay(ours.nodes.get(A)));
+    }
+
+    private void slowRequest() throws Exception {
+        Site copying = deployWithValve();
+        Browser browser = copying.browser().signIn(A, A);
+        Future<String> slow = browser.runInBackground(A, "hold set:slow:1");
+        Comparisons.awaitHold(copying, A);
+        Browser switched = browser.copyFor(ours.deploy(copying.path, context -> {}));
+        switched.run(A, "set:fast:1 logout");
+        copying.application(A).released.release();
+        Probe.expect("", slow.get());
+        Probe.expect("[fast, slow] form", switched.run(A, "names") + " " + switched.get(A, "account"));
+    }
+
+    /** A session is valid until its last listener has returned. B is restarting, and deletes nothing. */
+    private void slowLogout() throws Exception {
+        Site copying = deployWithValve();
+        copying.contexts.get(B).stop();
+        Browser browser = copying.browser().signIn(A, A);
+        Future<String> slow = browser.runInBackground(A, "hold");
+        Comparisons.awaitHold(copying, A);
+        // A listener of web.xml hears of an end after the listener of the valve.
+        Object[] listeners = copying.contexts.get(A).getApplicationLifecycleListeners();
+        Arrays.sort(listeners, Comparator.comparing(each -> !(each instanceof Application)));
+        copying.contexts.get(A).setApplicationLifecycleListeners(listeners);
+        Semaphore listener = new Semaphore(0);
+        copying.application(A).atEnd = listener::acquireUninterruptibly;
+        Future<String> logout = browser.runInBackground(A, "invalidate");
+        try {
+            Probe.await("the listener runs", listener::hasQueuedThreads);
+            copying.application(A).released.release();
+            slow.get();
+        } finally {
+            listener.release();
+        }
+        logout.get();
+        Site after = ours.deploy(copying.path, context -> {});
+        Probe.expect("form", browser.copyFor(after).get(A, "account"));
+    }
+
+    /** Only A finds the session idle, as after a restart of B. */
+    private void oldTimeout() throws Exception {
+        Site copying = deployWithValve();
+        Browser browser = copying.browser().signIn(A, A);
+        Browser switched = browser.copyFor(ours.deploy(copying.path, context -> {}));
+        Probe.expect("ada", switched.get(A, "account"));
+        copying.manager(A).findSession(browser.id()).setMaxInactiveInterval(1);
+        Probe.await("B hears of the end", () -> copying.manager(B).findSession(browser.id()) == null);
+        Probe.expect("ada", switched.get(A, "account"));
     }
 
     private void switchOver() throws Exception {

@@ -19,6 +19,9 @@ final class Fields {
     /** The {@link ServiceName} of the session. Release 0.3.0 writes none. */
     static final String SERVICE = "service";
 
+    /** Only {@link SwitchValve} has used the session so far. The value is a serialised null. */
+    static final String EXPORTED = "exported";
+
     static final String PRINCIPAL = "principal";
     static final String AUTH_TYPE = "authType";
 

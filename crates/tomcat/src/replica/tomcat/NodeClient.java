@@ -58,15 +58,22 @@ final class NodeClient {
             throw new NodeUnavailableException("Cannot use the node at " + node + " (" + e
                     + "). Check that replica-node runs with this address as resp.listen.", e);
         }
+        throwErrors(replies, errorEnding);
+        return replies;
+    }
+
+    private void throwErrors(List<?> replies, String errorEnding) {
         for (Object reply : replies) {
-            if (reply instanceof ErrorReply) {
+            if (reply instanceof List) {
+                // The reply of EXEC has the errors of the transaction.
+                throwErrors((List<?>) reply, errorEnding);
+            } else if (reply instanceof ErrorReply) {
                 ErrorReply error = (ErrorReply) reply;
                 if (errorEnding == null || !error.text.endsWith(errorEnding)) {
                     throw toException(error);
                 }
             }
         }
-        return replies;
     }
 
     void closeIdleConnections() {

@@ -315,6 +315,9 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         if (!snapshot.fields.containsKey(Fields.SERVICE) && store.service.hasSiblings()) {
             fetched.sync.claimForService();
         }
+        if (snapshot.fields.containsKey(Fields.EXPORTED)) {
+            fetched.sync.takeOver();
+        }
         ReplicaSession rival = (ReplicaSession) sessions.putIfAbsent(id, fetched);
         if (rival != null) {
             return rival.sync.refresh() ? rival : null;

@@ -59,7 +59,7 @@ final class ReplicaSession extends StandardSession {
     public void setAttribute(String name, Object value, boolean notify) {
         Replay replay = Replay.of(this);
         if (replay == null) {
-            sync.refreshOutsideOfRequests();
+            sync.refreshIfOld();
             super.setAttribute(name, value, notify);
             if (value != null) {
                 sync.expose(name, value);
@@ -80,7 +80,7 @@ final class ReplicaSession extends StandardSession {
             replay.writes.put(name, null);
             return;
         }
-        sync.refreshOutsideOfRequests();
+        sync.refreshIfOld();
         try {
             super.removeAttribute(name, notify);
         } finally {

@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import org.apache.catalina.Context;
 import org.apache.catalina.Globals;
 import org.apache.catalina.connector.Request;
 import org.apache.tomcat.util.http.MimeHeaders;
@@ -25,6 +26,9 @@ final class RequestScope {
 
     /** Whether all changes are stored, and the application has no more work. */
     volatile boolean isFinished;
+
+    /** The application of the last pass through the engine. RewriteValve may choose another. */
+    volatile Context context;
 
     private final Request request;
     private final boolean hasHook;

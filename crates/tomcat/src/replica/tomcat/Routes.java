@@ -6,6 +6,7 @@ import org.apache.catalina.Manager;
 import org.apache.catalina.Session;
 import org.apache.catalina.authenticator.Constants;
 import org.apache.catalina.connector.Request;
+import org.apache.catalina.valves.rewrite.RewriteValve;
 import replica.tomcat.SessionStore.Snapshot;
 
 /** Gives a session the {@code jvmRoute} of this Tomcat after a failover, so that the user stays. */
@@ -53,7 +54,7 @@ final class Routes {
     /** A parallel request may have changed the route, before the browser could learn of that. */
     private static Session find(Request request, ReplicaManager manager) {
         String requested = request.getRequestedSessionId();
-        Session session = request.getSessionInternal(false);
+        Session session = lookUp(request, manager);
         for (int attempt = 0; session == null && attempt < ATTEMPTS_MAX; attempt++) {
             Snapshot moved = SessionRecord.follow(
                     manager.store(), request.getRequestedSessionId(), Routes::differOnlyInRoute);
@@ -61,12 +62,23 @@ final class Routes {
                 break;
             }
             request.setRequestedSessionId(moved.id);
-            session = request.getSessionInternal(false);
+            session = lookUp(request, manager);
         }
         if (session == null) {
             request.setRequestedSessionId(requested);
         }
         return session;
+    }
+
+    /**
+     * A request keeps the session that it has found, which saves a second lookup. But some Tomcats
+     * would pass that session on to another application after a rewrite.
+     */
+    private static Session lookUp(Request request, ReplicaManager manager) {
+        if (ScopeValve.hostHas(request, RewriteValve.class)) {
+            return manager.findSession(request.getRequestedSessionId());
+        }
+        return request.getSessionInternal(false);
     }
 
     /** Applications with one cookie have the same id, and the browser keeps only the new one. */

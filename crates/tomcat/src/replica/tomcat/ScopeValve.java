@@ -40,8 +40,9 @@ final class ScopeValve extends ValveBase {
             getNext().invoke(request, response);
             return;
         }
-        boolean isFirstPass = RequestScope.of(request) == null;
         RequestScope scope = RequestScope.enter(request);
+        boolean isFirstPass = scope.context != context;
+        scope.context = context;
         try {
             if (earlier != null) {
                 scope.noteFailure(earlier);
@@ -66,7 +67,7 @@ final class ScopeValve extends ValveBase {
     private static void prepareSession(Request request, RequestScope scope) {
         try {
             Routes.bind(request, (ReplicaManager) request.getContext().getManager());
-            if (hasSingleSignOn(request)) {
+            if (hostHas(request, SingleSignOn.class)) {
                 // That valve trusts its cookie until this Tomcat learns of the session's end.
                 request.getContext().getManager().findSession(request.getRequestedSessionId());
             }
@@ -77,9 +78,9 @@ final class ScopeValve extends ValveBase {
         }
     }
 
-    private static boolean hasSingleSignOn(Request request) {
+    static boolean hostHas(Request request, Class<? extends Valve> type) {
         Valve valve = request.getHost().getPipeline().getFirst();
-        while (valve != null && !(valve instanceof SingleSignOn)) {
+        while (valve != null && !type.isInstance(valve)) {
             valve = valve.getNext();
         }
         return valve != null;

@@ -65,6 +65,11 @@ final class SessionContent {
             this.known = known;
             this.value = value;
         }
+
+        /** True if the application has not asked for this write. */
+        boolean isWriteInPlace() {
+            return needsWrite && !isCall(mark);
+        }
     }
 
     /** An attribute that another Tomcat has changed. Either value may be null. */
@@ -92,6 +97,9 @@ final class SessionContent {
 
     /** Another thread may change an object while this thread serialises the object. */
     private static final int ENCODE_ATTEMPTS = 3;
+
+    /** The mark of a change in place that has to be serialised again. */
+    private static final Object RETRY = new Object();
 
     private final ReplicaSession session;
     private final ReplicaManager manager;
@@ -141,7 +149,7 @@ final class SessionContent {
                     }
                 } catch (ConcurrentModificationException e) {
                     // The node keeps the last whole state until a later attempt succeeds.
-                    markPending(field);
+                    pending.putIfAbsent(field, RETRY);
                     continue;
                 }
                 change.bytes = encoded.get(change.value);
@@ -202,7 +210,7 @@ final class SessionContent {
         return arrivals;
     }
 
-    /** Takes over the fields that differ from the known ones. A pending change stays. */
+    /** Takes over the fields that differ from the known ones. A pending call wins. */
     List<Arrival> apply(Map<String, byte[]> stored) {
         List<String> changed = new ArrayList<>();
         for (String field : fields.keySet()) {
@@ -220,7 +228,7 @@ final class SessionContent {
         List<Arrival> arrivals = new ArrayList<>();
         for (String field : changed) {
             byte[] bytes = stored.get(field);
-            if (pending.containsKey(field)) {
+            if (isCall(pending.get(field))) {
                 fields.put(field, new Field(bytes, bytes, null));
             } else {
                 load(field, bytes, arrivals);
@@ -260,7 +268,7 @@ final class SessionContent {
         }
         // A value that the filters leave out stays for the other Tomcats.
         return known.baseline != null
-                || (change.mark != null && !session.isFiltered(change.field, null));
+                || (isCall(change.mark) && !session.isFiltered(change.field, null));
     }
 
     /** Returns null for a value that stays on this Tomcat. */
@@ -272,7 +280,7 @@ final class SessionContent {
                 if (attempt == ENCODE_ATTEMPTS) {
                     throw e;
                 }
-            } catch (IOException | RuntimeException | StackOverflowError e) {
+            } catch (IOException | RuntimeException | LinkageError | StackOverflowError e) {
                 if (attempt == ENCODE_ATTEMPTS || !(e instanceof RuntimeException)) {
                     manager.warnOnce("The session's " + Fields.describe(field) + " stays on this "
                             + "Tomcat (" + e + "). To share the value, make it Serializable with "
@@ -329,6 +337,10 @@ final class SessionContent {
                     + "Tomcat leaves it out (" + e + "). Check the class and the Manager's filters.");
             return leftOut;
         }
+    }
+
+    private static boolean isCall(Object mark) {
+        return mark != null && mark != RETRY;
     }
 
     private static boolean hasIdentity(String field, Object value) {

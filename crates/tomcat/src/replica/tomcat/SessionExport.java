@@ -43,7 +43,21 @@ final class SessionExport {
         store.delete(id);
     }
 
-    void copy(Session session) {
+    void logOut(String id, long created) {
+        store.logOut(id, created);
+    }
+
+    /** True if a {@link ReplicaManager} has used the session. */
+    boolean isTakenOver(String id) {
+        Snapshot stored = store.read(id);
+        return stored != null && !stored.fields.containsKey(Fields.EXPORTED);
+    }
+
+    /**
+     * @param before the fields at the start of the request, or null outside of a request. A session
+     *     that is taken over gets only the changes since then.
+     */
+    void copy(Session session, Map<String, byte[]> before) {
         String id = session.getIdInternal();
         boolean hasWritten = false;
         for (int round = 0; round <= ROUNDS_MAX; round++) {
@@ -55,7 +69,7 @@ final class SessionExport {
                 }
                 return;
             }
-            if (round == ROUNDS_MAX || !write(session, id, fields)) {
+            if (round == ROUNDS_MAX || !write(session, id, fields, before)) {
                 return;
             }
             hasWritten = true;
@@ -63,7 +77,8 @@ final class SessionExport {
     }
 
     /** Returns false if there is no more to write. */
-    private boolean write(Session session, String id, Map<String, byte[]> fields) {
+    private boolean write(Session session, String id, Map<String, byte[]> fields,
+            Map<String, byte[]> before) {
         Snapshot stored = store.read(id);
         if (stored == null && hasEndedOnNode(session)) {
             return false;
@@ -73,11 +88,21 @@ final class SessionExport {
                 store.delete(id);
             }
             SessionRecord record = new SessionRecord(store, id, session.getCreationTimeInternal());
+            fields.put(Fields.EXPORTED, SessionRecord.SERIALISED_NULL);
             warnIfRefused(record.write(fields, List.of(), true));
+            if (hasEndedOnNode(session)) {
+                store.delete(id);
+                return false;
+            }
             return true;
         }
+        boolean isTakenOver = !stored.fields.containsKey(Fields.EXPORTED);
+        Map<String, byte[]> known = isTakenOver ? before : stored.fields;
+        if (known == null) {
+            return false;
+        }
         List<String> removals = new ArrayList<>();
-        for (Map.Entry<String, byte[]> field : stored.fields.entrySet()) {
+        for (Map.Entry<String, byte[]> field : known.entrySet()) {
             if (Arrays.equals(fields.get(field.getKey()), field.getValue())) {
                 fields.remove(field.getKey());
             } else if (Fields.isContent(field.getKey()) && !fields.containsKey(field.getKey())) {
@@ -92,11 +117,11 @@ final class SessionExport {
             return false;
         }
         warnIfRefused(record.write(fields, removals, false));
-        return true;
+        return !isTakenOver;
     }
 
     /** Returns null for a session that is invalid. */
-    private Map<String, byte[]> encode(Session session) {
+    Map<String, byte[]> encode(Session session) {
         Map<String, Object> values = new HashMap<>();
         try {
             HttpSession attributes = session.getSession();
@@ -123,7 +148,7 @@ final class SessionExport {
                 if (value.getValue() != null) {
                     fields.put(value.getKey(), codec.encode(value.getValue()));
                 }
-            } catch (IOException | RuntimeException | StackOverflowError e) {
+            } catch (IOException | RuntimeException | LinkageError | StackOverflowError e) {
                 warn(value.getKey(), e.toString());
             }
         }

@@ -29,7 +29,7 @@ import replica.tomcat.SessionStore.Snapshot;
  * an old id.
  */
 final class SessionRecord {
-    private static final byte[] SERIALISED_NULL = {(byte) 0xac, (byte) 0xed, 0, 5, 0x70};
+    static final byte[] SERIALISED_NULL = {(byte) 0xac, (byte) 0xed, 0, 5, 0x70};
 
     /** Reading a session of up to this size costs less than asking first whether it has changed. */
     private static final int SMALL_BYTES_MAX = 1_024;

@@ -149,6 +149,9 @@ final class SessionStore {
             commands.add(List.of("HGET", key(id), Fields.CREATED));
             created = node.send(commands).get(commands.size() - 1);
         } else {
+            // In a transaction, the key has its expiry from the first write on.
+            commands.add(0, List.of("MULTI"));
+            commands.add(List.of("EXEC"));
             node.send(commands);
         }
         return created == null ? null : Long.valueOf(text(created));
@@ -192,6 +195,12 @@ final class SessionStore {
             // The session is gone, and a rival is less likely than none.
             return true;
         }
+    }
+
+    /** Notes the logout first, so that a parallel {@link SessionExport} cannot undo the deletion. */
+    void logOut(String id, long created) {
+        send(claim(endKey(id, created), End.LOGOUT.name(), SessionTimer.GRACE_MS));
+        send(List.of("DEL", key(id)), announce(id));
     }
 
     /** True if a Tomcat has invalidated the session in the last minutes. */

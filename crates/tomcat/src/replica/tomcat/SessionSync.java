@@ -21,6 +21,7 @@ final class SessionSync {
         final List<Arrival> arrivals = new ArrayList<>();
         final List<Arrival> reverted = new ArrayList<>();
         String oldId;
+        boolean hasEnded;
     }
 
     /** A request may finish undisturbed for this long, although the session has ended elsewhere. */
@@ -93,6 +94,11 @@ final class SessionSync {
         exchange(() -> record.write(owner, List.of(), false));
     }
 
+    /** Keeps {@link SwitchValve} from overwriting the session with the state of an old Tomcat. */
+    void takeOver() {
+        exchange(() -> record.write(Map.of(), List.of(Fields.EXPORTED), false));
+    }
+
     String id() {
         return session.getIdInternal();
     }
@@ -117,19 +123,13 @@ final class SessionSync {
         return !hasEnded;
     }
 
-    /** A WebSocket or a list of signed-in users keeps a session, and never looks it up again. */
-    void refreshOutsideOfRequests() {
-        if (requests == 0 && record != null && !Thread.holdsLock(lock)) {
-            refresh();
-        }
-    }
-
-    /** Also serves a request that waits for an attribute from another Tomcat. */
+    /**
+     * A long request, a WebSocket or a list of signed-in users keeps a session without another
+     * lookup. A write needs a recent copy too, because only a difference from the copy is stored.
+     */
     void refreshIfOld() {
-        if (requests == 0) {
-            refreshOutsideOfRequests();
-        } else if (SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX && !hasEnded
-                && record.isStored() && !Thread.holdsLock(lock)) {
+        boolean isOld = requests == 0 || SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX;
+        if (isOld && record != null && record.isStored() && !hasEnded && !Thread.holdsLock(lock)) {
             read(!isBusy());
         }
     }
@@ -348,6 +348,7 @@ final class SessionSync {
                 session.assignAccessTime(System.currentTimeMillis());
             }
             noteEnd(manager.isNotifySessionListenersOnReplication());
+            news.hasEnded = true;
         } else {
             isStale = true;
             checkedMs = SessionTimer.nowMs();
@@ -402,7 +403,8 @@ final class SessionSync {
             }
             replay.tellAttributes(news.arrivals);
         }
-        if (hasEnded) {
+        // A second thread would wait for the listeners, and may hold a lock that they need.
+        if (news.hasEnded) {
             session.endCopy(tellsEnd);
         }
     }
@@ -414,6 +416,10 @@ final class SessionSync {
             List<Change> changes = content.encode(new ArrayList<>(fields));
             News news = new News();
             try {
+                if (record.isStored() && changes.stream().anyMatch(Change::isWriteInPlace)) {
+                    // Another Tomcat may have removed or replaced the object, as at a logout.
+                    read(false);
+                }
                 isSaved = trySave(changes, news);
             } catch (NodeUnavailableException e) {
                 synchronized (lock) {
@@ -423,6 +429,7 @@ final class SessionSync {
                     if (!record.isStored() && !hasEnded) {
                         // Listeners have heard only of a session that the manager has.
                         noteEnd(manager.copyOf(id()) == session);
+                        news.hasEnded = true;
                     }
                 }
                 throw e;

@@ -8,6 +8,7 @@ import jakarta.servlet.http.HttpSessionIdListener;
 import jakarta.servlet.http.HttpSessionListener;
 import java.io.IOException;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.catalina.LifecycleException;
@@ -27,6 +28,9 @@ import org.apache.catalina.valves.ValveBase;
 public final class SwitchValve extends ValveBase {
     /** The Tomcats of a cluster see the timeout of a session at slightly different idle times. */
     private static final long IDLE_TOLERANCE_MS = 500;
+
+    /** This package delivers the messages of the other Tomcats. */
+    private static final String CLUSTER_PACKAGE = "org.apache.catalina.tribes.";
 
     /** The ids whose state on the node is out of date. An id without a session is deleted there. */
     private final Set<String> backlog = ConcurrentHashMap.newKeySet();
@@ -63,13 +67,15 @@ public final class SwitchValve extends ValveBase {
             return;
         }
         endIfLoggedOut(request.getSessionInternal(false));
+        Session session = request.getSessionInternal(false);
+        Map<String, byte[]> before = session == null ? null : export.encode(session);
         try {
             getNext().invoke(request, response);
         } finally {
-            copy(request.getSessionInternal(false));
+            copy(request.getSessionInternal(false), before);
         }
         if (request.isAsync()) {
-            request.getAsyncContext().addListener(new Completion(request));
+            request.getAsyncContext().addListener(new Completion(request, before));
         }
     }
 
@@ -83,14 +89,14 @@ public final class SwitchValve extends ValveBase {
             client.send(List.of(List.of("PING")));
             if (!hasCopiedAll) {
                 for (Session session : context.getManager().findSessions()) {
-                    export.copy(session);
+                    export.copy(session, null);
                 }
                 hasCopiedAll = true;
             }
             isBehind = false;
             for (String id : backlog) {
                 backlog.remove(id);
-                if (!update(id)) {
+                if (!update(id, null)) {
                     return;
                 }
             }
@@ -140,21 +146,21 @@ public final class SwitchValve extends ValveBase {
         }
     }
 
-    private void copy(Session session) {
+    private void copy(Session session, Map<String, byte[]> before) {
         if (session != null) {
-            update(session.getIdInternal());
+            update(session.getIdInternal(), before);
         }
     }
 
     /** Returns false if the id has gone to the backlog. */
-    private boolean update(String id) {
+    private boolean update(String id, Map<String, byte[]> before) {
         try {
             if (!isBehind) {
                 Session session = context.getManager().findSession(id);
                 if (session == null) {
                     export.delete(id);
                 } else {
-                    export.copy(session);
+                    export.copy(session, before);
                 }
                 return true;
             }
@@ -165,10 +171,11 @@ public final class SwitchValve extends ValveBase {
         return false;
     }
 
-    private void delete(String id) {
+    /** The deletion goes to the backlog if the node cannot answer. */
+    private void delete(String id, Runnable deletion) {
         try {
             if (!isBehind) {
-                export.delete(id);
+                deletion.run();
                 return;
             }
         } catch (NodeUnavailableException e) {
@@ -192,22 +199,38 @@ public final class SwitchValve extends ValveBase {
                 return;
             }
             String id = event.getSession().getId();
-            long intervalMs = 1_000L * event.getSession().getMaxInactiveInterval();
-            try {
-                Session session = context.getManager().findSession(id);
-                if (session == null || intervalMs <= 0
-                        || session.getIdleTimeInternal() < intervalMs - IDLE_TOLERANCE_MS) {
-                    delete(id);
-                }
-            } catch (IOException e) {
-                delete(id);
+            if (!hasTimedOut(id)) {
+                delete(id, () -> logOut(id, event.getSession().getCreationTime()));
             }
         }
 
         @Override
         public void sessionIdChanged(HttpSessionEvent event, String oldId) {
             if (isActive()) {
-                delete(oldId);
+                delete(oldId, () -> export.delete(oldId));
+            }
+        }
+
+        private boolean hasTimedOut(String id) {
+            try {
+                Session session = context.getManager().findSession(id);
+                long intervalMs = session == null ? 0 : 1_000L * session.getMaxInactiveInterval();
+                return intervalMs > 0
+                        && session.getIdleTimeInternal() >= intervalMs - IDLE_TOLERANCE_MS;
+            } catch (IOException e) {
+                return false;
+            }
+        }
+
+        /**
+         * A restart resets the idle times, so a timeout on another Tomcat may look like a logout.
+         * Once sessions are taken over, that Tomcat has a valve too, and knows better.
+         */
+        private void logOut(String id, long created) {
+            boolean isFromOtherTomcat = StackWalker.getInstance().walk(frames -> frames.anyMatch(
+                    frame -> frame.getClassName().startsWith(CLUSTER_PACKAGE)));
+            if (!isFromOtherTomcat || !export.isTakenOver(id)) {
+                export.logOut(id, created);
             }
         }
     }
@@ -215,14 +238,16 @@ public final class SwitchValve extends ValveBase {
     /** No valve sees the end of an asynchronous request. */
     private final class Completion implements AsyncListener {
         private final Request request;
+        private final Map<String, byte[]> before;
 
-        Completion(Request request) {
+        Completion(Request request, Map<String, byte[]> before) {
             this.request = request;
+            this.before = before;
         }
 
         @Override
         public void onComplete(AsyncEvent event) {
-            copy(request.getSessionInternal(false));
+            copy(request.getSessionInternal(false), before);
         }
 
         @Override
