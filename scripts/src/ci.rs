@@ -67,7 +67,9 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     }),
     ("replicas", |workspace| cargo(workspace, "x cluster-sim --seeds 20")),
     ("storms", |workspace| cargo(workspace, "x cluster-sim storm --seeds 2000")),
-    ("slips", |workspace| cargo(workspace, "x cluster-sim slips --seeds 300")),
+    ("misconfigurations", |workspace| {
+        cargo(workspace, "x cluster-sim misconfigurations --seeds 300")
+    }),
     ("deployments", |workspace| cargo(workspace, "x cluster-sim deployments --seeds 300")),
     ("flood", |workspace| {
         cargo(
@@ -123,7 +125,7 @@ pub(crate) fn select<'a>(
 /// # Errors
 /// Returns an error if a standard Rust tool cannot be started.
 pub(crate) fn check(workspace: &Workspace, steps: &[(&str, Step)]) -> Result<ExitCode> {
-    let mut table = format!("{:<12}{:<13}{:>8}\n", "step", "result", "seconds");
+    let mut table = format!("{:<18}{:<13}{:>8}\n", "step", "result", "seconds");
     let mut failed = false;
     let mut skipped = Vec::new();
     for (name, step) in steps {
@@ -267,7 +269,7 @@ fn row(name: &str, outcome: &Outcome, took: Duration) -> String {
         Outcome::Failed => "FAILED",
         Outcome::Skipped(_) => "skipped",
     };
-    format!("{name:<12}{result:<13}{:>8.1}\n", took.as_secs_f64())
+    format!("{name:<18}{result:<13}{:>8.1}\n", took.as_secs_f64())
 }
 
 #[cfg(test)]
@@ -297,8 +299,11 @@ mod tests {
     #[test]
     fn the_table_distinguishes_skipped_from_passed() {
         let row = |outcome| row("docs", &outcome, Duration::from_millis(1_250));
-        assert_eq!(row(Outcome::Passed), "docs        ok                1.2\n");
-        assert_eq!(row(Outcome::Failed), "docs        FAILED            1.2\n");
-        assert_eq!(row(Outcome::Skipped("no database")), "docs        skipped           1.2\n");
+        assert_eq!(row(Outcome::Passed), "docs              ok                1.2\n");
+        assert_eq!(row(Outcome::Failed), "docs              FAILED            1.2\n");
+        assert_eq!(
+            row(Outcome::Skipped("no database")),
+            "docs              skipped           1.2\n"
+        );
     }
 }

@@ -3,26 +3,27 @@
 //! DNS. So `sleep` and `Instant` in this crate are simulated too.
 //!
 //! ```text
-//! campaign      runs many seeds, each in a process of its own
-//! mutants       checks that the scenarios notice a missing rule
-//! run           one scenario with one seed, and its trace
-//! scenario      stories with a known end
-//! storm         the scenario that draws its faults
-//! slips         the scenario that draws an operator's mistake
-//! deployments   the scenario that draws a correct deployment
-//! orchestrator  replaces and scales nodes, and sends visitors to them
-//! users         sessions that are checked after the faults
-//! warnings      what the nodes have logged
-//! cluster       starts and ends processes, and waits until they are healthy
-//! process       a replica and its service on one machine
-//! name_server   which nodes DNS lists
-//! network       datagrams between the machines
+//! campaign           runs many seeds, each in a process of its own
+//! mutants            checks that the scenarios notice a missing rule
+//! run                one scenario with one seed, and its trace
+//! scenario           stories with a known end
+//! storm              the scenario that draws its faults
+//! misconfigurations  the scenario that draws an operator's mistake
+//! deployments        the scenario that draws a correct deployment
+//! orchestrator       replaces and scales nodes, and sends visitors to them
+//! users              sessions that are checked after the faults
+//! warnings           what the nodes have logged
+//! cluster            starts and ends processes, and waits until they are healthy
+//! process            a replica and its service on one machine
+//! name_server        which nodes DNS lists
+//! network            datagrams between the machines
 //! ```
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 mod campaign;
 mod cluster;
 mod deployments;
+mod misconfigurations;
 mod mutants;
 mod name_server;
 mod network;
@@ -30,7 +31,6 @@ mod orchestrator;
 mod process;
 mod run;
 mod scenario;
-mod slips;
 mod storm;
 mod users;
 mod warnings;
@@ -48,7 +48,7 @@ use crate::scenario::{SCENARIOS, Scenario};
 #[derive(Parser)]
 struct Arguments {
     /// All of them, if none is named.
-    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|it| it.name))
+    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(Scenario::names))
         .map(|name| scenario::named(&name)))]
     scenarios: Vec<Scenario>,
     /// Both, if it is not given.

@@ -20,7 +20,7 @@ const NOTICED_BY: [(Rule, &str); Rule::OF_WHOLE_REPLICAS.len()] = [
     (Rule::StuckRecovers, "end-beyond-cut"),
     (Rule::RandomGeneration, "twins"),
     (Rule::LargerStays, "larger-stays"),
-    (Rule::LargerOutbids, "larger-stays"),
+    (Rule::LargerSupersedes, "larger-stays"),
     (Rule::IncarnationGivenUp, "outdated-entry"),
     (Rule::FirstMemberWaits, "first-of-two"),
     (Rule::EndsSyncedFirst, "loss-after-logout"),

@@ -47,9 +47,10 @@ fn a_violation_fails_and_names_its_run() {
     assert!(printed.contains("runs 1 violations 1"), "{printed}");
 }
 
-/// Each run of `slips` begins with this check. This seed has only two nodes, and so is quick.
+/// Each run of `misconfigurations` begins with this check. This seed has only two nodes, and so is
+/// quick.
 #[test]
-fn every_key_of_the_configuration_has_a_slip_or_a_reason() {
-    let output = simulate("slips --mode all-to-all --seed 3");
+fn every_key_of_the_configuration_has_a_misconfiguration_or_a_reason() {
+    let output = simulate("misconfigurations --mode all-to-all --seed 3");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -1,11 +1,11 @@
 //! Invariants that are checked for every answer, every batch, every second and at the end of a run.
 
-mod calm;
 mod evictions;
 pub(crate) mod exchanges;
 pub(crate) mod heal;
 pub(crate) mod lifecycle;
 mod overflow;
+mod quiescence;
 pub(crate) mod transitions;
 mod views;
 
@@ -89,7 +89,7 @@ impl Simulation {
                 if token.may_expire >= now {
                     self.check_no_copy(host, *key, &request, "I-NF")?;
                 }
-                // In calm, even a client with an old cookie or without a token must find its
+                // In quiescence, even a client with an old cookie or without a token must find its
                 // session.
                 let seen = token.may_expire >= now;
                 if seen || self.must_serve_since(&request) {
@@ -99,7 +99,7 @@ impl Simulation {
             }
             OpenOutcome::Ended(_) => {}
             OpenOutcome::Unavailable(_) if self.must_serve_since(&request) => {
-                let detail = format!("{key:?} at n{} is unavailable in calm", host + 1);
+                let detail = format!("{key:?} at n{} is unavailable in quiescence", host + 1);
                 return Err(Violation::new("L-SERVE", detail));
             }
             OpenOutcome::Unavailable(_) => {}
@@ -108,7 +108,7 @@ impl Simulation {
     }
 
     pub(crate) fn must_serve_since(&self, request: &Request) -> bool {
-        self.must_serve() && request.began_us > self.calm_since_us + 8_000_000
+        self.must_serve() && request.began_us > self.quiescent_since_us + 8_000_000
     }
 
     fn check_served(
@@ -187,9 +187,9 @@ impl Simulation {
         request: &Request,
         outcome: &CommitOutcome,
     ) -> Result<(), Violation> {
-        let calm = self.must_serve_since(request);
-        if calm && matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
-            let detail = format!("request {id} ended with {outcome:?} in calm");
+        let must_serve = self.must_serve_since(request);
+        if must_serve && matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
+            let detail = format!("request {id} ended with {outcome:?} in quiescence");
             return Err(Violation::new("L-SERVE", detail));
         }
         if let Some(user) = request.target_user() {
@@ -216,7 +216,7 @@ impl Simulation {
         // Excused: a slot in the outbox instead of single sessions, and a session about to expire,
         // get no acknowledgement; a slow host acknowledges too late.
         let excused = [FaultKind::SmallOutbox, FaultKind::ShortLifetimes, FaultKind::Slow];
-        if calm && got < usize::from(asked) && !self.has_any(&excused) {
+        if must_serve && got < usize::from(asked) && !self.has_any(&excused) {
             let detail = format!("request {id} was acknowledged by {got} of {asked}");
             return Err(Violation::new("L-SERVE", detail));
         }

@@ -444,7 +444,7 @@ impl Simulation {
 
     /// True while every request must be served.
     pub(crate) fn must_serve(&self) -> bool {
-        self.phase == Phase::Calm && self.now_us > self.calm_since_us + self.settle_us()
+        self.phase == Phase::Quiescence && self.now_us > self.quiescent_since_us + self.settle_us()
     }
 }
 

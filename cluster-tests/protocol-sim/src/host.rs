@@ -112,7 +112,7 @@ impl Host {
         self.last_now
     }
 
-    /// Corrects the clock for the calm. The clock stops rather than going back.
+    /// Corrects the clock for quiescence. The clock stops rather than going back.
     pub(crate) fn correct_clock(&mut self) {
         self.skew_ms = 0;
         self.drift_ppm = 0;

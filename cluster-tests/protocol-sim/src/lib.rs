@@ -1,7 +1,7 @@
 //! Simulates a cluster in one thread: virtual time, seeded faults, and a check for every promise.
 //!
 //! One seed is one run. During the *storm*, clients send requests while random faults occur, and
-//! every step is checked. Then comes the *calm*: all faults are repaired, and the copies must
+//! every step is checked. Then comes *quiescence*: all faults are repaired, and the copies must
 //! converge. A failure prints the command line that reproduces it.
 //!
 //! ```text

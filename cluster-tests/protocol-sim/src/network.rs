@@ -115,7 +115,7 @@ impl Network {
     }
 
     /// Repairs everything except the latency: slow hosts must also meet the limits.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn heal_all(&mut self) {
         self.bytes_per_second = None;
         self.cuts.fill(0);
         self.loss_percent = 0;

@@ -117,7 +117,7 @@ pub(crate) struct Simulation {
     pub(crate) report: Report,
     pub(crate) phase: Phase,
     /// When the last fault ended, in microseconds.
-    pub(crate) calm_since_us: u64,
+    pub(crate) quiescent_since_us: u64,
     encode_messages: bool,
     pub(crate) log: ViewLog,
     detector: Detector,
@@ -142,7 +142,7 @@ pub(crate) struct Simulation {
 pub(crate) enum Phase {
     Storm,
     /// Faults are repaired, clients continue.
-    Calm,
+    Quiescence,
     /// Faults are repaired, there are no new requests.
     Quiet,
 }
@@ -214,7 +214,7 @@ impl Simulation {
             oracle: Oracle::new(nodes),
             report: Report::default(),
             phase: Phase::Storm,
-            calm_since_us: 0,
+            quiescent_since_us: 0,
             encode_messages,
             healed: HealedState::default(),
             ended_before: Vec::new(),
@@ -284,8 +284,8 @@ impl Simulation {
 
     fn run_phases(&mut self) -> Result<(), Violation> {
         self.run_until(self.scenario.storm_ms * 1_000)?;
-        self.calm();
-        self.check_calm()?;
+        self.begin_quiescence();
+        self.check_quiescence()?;
         self.check_after_load()?;
         self.phase = Phase::Quiet;
         self.converge()?;
@@ -294,12 +294,12 @@ impl Simulation {
     }
 
     /// Repairs all faults; the clients continue.
-    fn calm(&mut self) {
-        self.trace(|_| "calm".to_owned());
+    fn begin_quiescence(&mut self) {
+        self.trace(|_| "quiescence".to_owned());
         self.note_healed();
-        self.phase = Phase::Calm;
-        self.calm_since_us = self.now_us;
-        self.network.calm();
+        self.phase = Phase::Quiescence;
+        self.quiescent_since_us = self.now_us;
+        self.network.heal_all();
         self.log.leaderless = 0;
         for host in 0..self.hosts.len() {
             self.hosts[host].correct_clock();

@@ -209,6 +209,6 @@ impl Replica {
         let driver = &self.shared.driver;
         driver.clock.advance(by);
         driver.peers.cluster().liveness.forget_offsets();
-        driver.rest.end();
+        driver.idle_period.end();
     }
 }

@@ -11,8 +11,9 @@ const CRATES: [Layers; 2] = [
     (
         "crates/internal/protocol/src/",
         "limits rules counters violation ack range session_events wire_version retry_budget codec \
-         membership liveness options profile persistence store cluster doubt event message wire \
-         lanes users ends outbox reporter unsynced commit repair handoff memory capacity read node",
+         membership liveness options profile persistence store cluster unavailable event message \
+         wire lanes users ends outbox reporter unsynced commit repair handoff memory capacity read \
+         node",
     ),
     (
         "crates/replica/src/",

@@ -1,4 +1,5 @@
-//! The scenario in which nobody makes a slip: a correct deployment starts, and meets an ordinary event.
+//! The scenario in which nobody makes a mistake: a correct deployment starts, and meets an ordinary
+//! event.
 //!
 //! Nobody types a command. Whenever nodes run, one of them must serve within three minutes. Once the
 //! deployment is whole, its nodes must be one cluster and every alert must end. No logout is undone,

@@ -131,7 +131,7 @@ pub(super) fn silent_seeds(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-// Tests rules follow-higher-generation (G4), larger-cluster-outbids (G5).
+// Tests rules follow-higher-generation (G4), larger-cluster-supersedes (G5).
 pub(super) fn larger_cluster_stays(cluster: &Cluster) -> Result<()> {
     cluster.form(3)?;
     let mut users = Users::signed_in(cluster, 10)?;

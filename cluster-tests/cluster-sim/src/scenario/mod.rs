@@ -28,9 +28,10 @@ mod under_load;
 use std::time::Duration;
 
 use anyhow::Result;
+use clap::builder::PossibleValue;
 
 use crate::cluster::Cluster;
-use crate::{deployments, slips, storm};
+use crate::{deployments, misconfigurations, storm};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
@@ -40,7 +41,7 @@ pub(crate) struct Scenario {
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "storm", run: storm::run },
-    Scenario { name: "slips", run: slips::run },
+    Scenario { name: "misconfigurations", run: misconfigurations::run },
     Scenario { name: "deployments", run: deployments::run },
     Scenario { name: "calm", run: under_load::calm },
     Scenario { name: "bad-links", run: under_load::bad_links },
@@ -175,8 +176,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
 ];
 
+impl Scenario {
+    /// The name on the command line, with an alias that the help leaves out.
+    pub(crate) fn names(&self) -> PossibleValue {
+        let name = PossibleValue::new(self.name);
+        if self.name == "misconfigurations" { name.alias("slips") } else { name }
+    }
+}
+
 pub(crate) fn named(name: &str) -> Scenario {
-    *SCENARIOS.iter().find(|scenario| scenario.name == name).expect("the name is in the table")
+    *SCENARIOS.iter().find(|it| it.names().matches(name, false)).expect("the name is in the table")
 }
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);

@@ -110,7 +110,7 @@ pub(super) fn logs_are_too_old(cluster: &Cluster) -> Result<()> {
 }
 
 /// Starts two nodes, and returns before the first has the ends of any other.
-fn begin_restore(cluster: &Cluster) -> Result<()> {
+fn begin_idleore(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: SECOND / 50, ..Link::LAN });
     (0..2).try_for_each(|node| cluster.start(node))?;
     let status = cluster.await_status(0, "it is a member", |it| it.incarnation != 0)?;
@@ -128,13 +128,13 @@ pub(super) fn requests_during_restore(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 1);
     (0..2).for_each(|node| cluster.network.delay_more((2, node), SECOND / 5));
     cluster.start(2)?;
-    begin_restore(cluster)?;
+    begin_idleore(cluster)?;
     users.check(cluster)
 }
 
 pub(super) fn crash_during_restore(cluster: &Cluster) -> Result<()> {
     let mut users = ends_in_second_log(cluster)?;
-    begin_restore(cluster)?;
+    begin_idleore(cluster)?;
     sleep(up_to(SECOND / 5));
     cluster.end(&[1], End::PowerLoss)?;
     if fastrand::bool() {

@@ -1,4 +1,4 @@
-//! Slips and lasting faults: they stall a rollout or are reported, and sign nobody out.
+//! Misconfigurations and lasting faults: they stall a rollout or are reported, and sign nobody out.
 
 use std::thread::sleep;
 
@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::users::Users;
 
 /// Two nodes come with a new secret. They found a cluster only when the old nodes are gone.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn new_secret(cluster: &Cluster) -> Result<()> {
     let old = generate_secret();
     let new = generate_secret();
@@ -35,7 +35,7 @@ pub(super) fn new_secret(cluster: &Cluster) -> Result<()> {
 
 /// All nodes restart at once with a new secret, and then with the old one. Later the first log is
 /// the only one with another key.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn new_secret_with_logs(cluster: &Cluster) -> Result<()> {
     let nodes = in_turn(cluster, &[1, 3]);
     let old = generate_secret();
@@ -72,7 +72,7 @@ pub(super) fn new_secret_with_logs(cluster: &Cluster) -> Result<()> {
 }
 
 /// At the first start, the node that must found the cluster begins its log with a wrong secret.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn first_secret_mistyped(cluster: &Cluster) -> Result<()> {
     let nodes = in_turn(cluster, &[2, 3]);
     cluster.keep_logs();
@@ -87,7 +87,7 @@ pub(super) fn first_secret_mistyped(cluster: &Cluster) -> Result<()> {
 }
 
 /// A new node has the name of the only old one, so the two can have no link.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn same_name(cluster: &Cluster) -> Result<()> {
     cluster.form(1)?;
     let users = Users::signed_in(cluster, 5)?;
@@ -102,7 +102,7 @@ pub(super) fn same_name(cluster: &Cluster) -> Result<()> {
 }
 
 /// A fixed member starts with another list or secret. It is ready only when the other is gone.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
     cluster.fix_members(2);
     cluster.start(0)?;
@@ -128,7 +128,7 @@ pub(super) fn fixed_stranger(cluster: &Cluster) -> Result<()> {
 
 /// Two new nodes reach each other, but a firewall hides the two or three old ones. The new nodes serve
 /// after `cluster.return_within`, unless `cluster.expect` is twice their number.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
     let (old_nodes, expect) = in_turn(cluster, &[(2, 2), (3, 4), (3, 1), (2, 4)]);
     cluster.form(old_nodes)?;
@@ -152,7 +152,7 @@ pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
 }
 
 /// The name server fails at the first start, and again during a rollout.
-// Tests rule no-blind-founding (G11).
+// Tests rule no-second-cluster (G11).
 pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {
     let mut users = Users::default();
     for node in 0..2 {

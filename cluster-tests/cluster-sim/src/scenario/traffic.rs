@@ -68,7 +68,7 @@ fn datagrams_max(nodes: usize) -> f64 {
     4.0 * peers.min(2.0 * NEIGHBOURS_PER_SIDE as f64) + 0.9 * peers + 8.0
 }
 
-/// The same for its wake-ups. The ticks of a node that never rests would add 26.
+/// The same for its wake-ups. The ticks of a node that never idles would add 26.
 fn wake_ups_max(nodes: usize) -> f64 {
     45.0 + nodes as f64
 }

@@ -29,8 +29,8 @@ const APPLICATIONS: [Application; 3] =
 const BROWSERS: usize = 4;
 const USERS_EACH: usize = 10;
 
-/// Users who are signed in while the operator makes slips.
-const SLIP_USERS: usize = 30;
+/// Users who are signed in while the operator makes mistakes.
+const MISTAKE_USERS: usize = 30;
 
 /// Pause between two requests to a forgotten instance. PHP has no connection meanwhile.
 const VISIT_PAUSE: Duration = Duration::from_millis(200);
@@ -93,8 +93,8 @@ pub(super) fn leave_redis(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     for application in if chosen.is_empty() { &APPLICATIONS } else { chosen } {
         let name = format!("{}, {}", application.name(), run.settings.mode.name());
         run.status.step(&name);
-        if let Err(error) = make_slips(run, *application) {
-            report.fail(format!("{name}, with slips: {error:#}"));
+        if let Err(error) = make_mistakes(run, *application) {
+            report.fail(format!("{name}, with mistakes: {error:#}"));
         }
         match switch_under_load(run, *application) {
             Ok(browsers) => {
@@ -115,13 +115,13 @@ pub(super) fn leave_redis(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
 }
 
 /// The operator gets each step wrong at first. Nobody is signed out, and no logout is undone.
-fn make_slips(run: &ScenarioRun<'_>, application: Application) -> Result<()> {
+fn make_mistakes(run: &ScenarioRun<'_>, application: Application) -> Result<()> {
     let stores = Stores::start(run)?;
     let forgotten = application.start(&[stores.redis.address])?;
     let switched = application.start(&stores.ports[1..2])?;
     let site = switched.addresses[0];
     let mut users = Vec::new();
-    for _ in 0..SLIP_USERS {
+    for _ in 0..MISTAKE_USERS {
         users.push(Client::logged_in(forgotten.addresses[0], "ada")?.jar);
     }
     let expect_all = |users: &[CookieJar], site, path, answer| {
@@ -153,7 +153,7 @@ fn make_slips(run: &ScenarioRun<'_>, application: Application) -> Result<()> {
     expect_all(&users, site, "/me", "ada 0").context("after a wrong move was taken back")?;
 
     stores.operate("move-in --watch 0")?;
-    let (staying, leaving) = users.split_at(SLIP_USERS / 2);
+    let (staying, leaving) = users.split_at(MISTAKE_USERS / 2);
     expect_all(leaving, site, "/logout", "ok")?;
     stores.expect_refusal("move-back --watch 0", "add --delete-stale")?;
     stores.expect_refusal(

@@ -41,7 +41,7 @@ pub(super) fn sizing(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
             }
         }
         run.status.step(&format!("{size} nodes are idle"));
-        // A node rests only some time after a change.
+        // A node idles only some time after a change.
         sleep(run.settings.fault);
         report.note(measure_idle_node(&cluster, run.settings.fault)?);
     }

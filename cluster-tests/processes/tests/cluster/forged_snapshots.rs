@@ -141,16 +141,16 @@ fn forged_departures_do_not_outlive_the_revocation() {
 }
 
 #[test]
-fn a_cluster_outbids_a_smaller_list_of_the_largest_generation() {
-    outbid(2, ForgedList::Empty);
+fn a_cluster_supersedes_a_smaller_list_of_the_largest_generation() {
+    supersede(2, ForgedList::Empty);
 }
 
 #[test]
-fn a_cluster_outbids_a_list_with_a_wire_version_that_it_does_not_speak() {
-    outbid(3, ForgedList::UnknownVersion);
+fn a_cluster_supersedes_a_list_with_a_wire_version_that_it_does_not_speak() {
+    supersede(3, ForgedList::UnknownVersion);
 }
 
-fn outbid(honest: usize, list: ForgedList) {
+fn supersede(honest: usize, list: ForgedList) {
     let forgery = Forgery::of_largest_generation(list);
     let mut test = AttackedCluster::start(honest, Attack::ForgedGeneration(forgery));
     test.wait_until("the cluster is above the forged generation", |cluster| {

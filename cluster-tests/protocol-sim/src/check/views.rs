@@ -172,8 +172,8 @@ impl Simulation {
     /// budget, and one answer that may exceed it.
     pub(crate) fn check_budget(&mut self) -> Result<(), Violation> {
         let rate = self.settings.options.repair_bytes_per_second;
-        // When the calm begins, the clocks are corrected, which refills the budget once more.
-        let is_corrected = self.now_us <= self.calm_since_us + 1_000_000;
+        // When quiescence begins, the clocks are corrected, which refills the budget once more.
+        let is_corrected = self.now_us <= self.quiescent_since_us + 1_000_000;
         for host in 0..self.hosts.len() {
             let Some(process) = &mut self.hosts[host].process else { continue };
             let bytes = process.node.counters().repair_bytes;
@@ -188,7 +188,7 @@ impl Simulation {
         Ok(())
     }
 
-    // --- calm ---
+    // --- quiescence ---
 
     /// L-FINAL: there is one layout, every host is a member, and none is leaving.
     pub(crate) fn pending_change(&self) -> Option<String> {
@@ -240,7 +240,7 @@ impl Simulation {
     /// True if the request began long enough after the last fault.
     pub(crate) fn is_after_faults(&self, request: &Request) -> bool {
         self.phase != crate::simulation::Phase::Storm
-            && request.began_us > self.calm_since_us + 10_000_000
+            && request.began_us > self.quiescent_since_us + 10_000_000
     }
 }
 

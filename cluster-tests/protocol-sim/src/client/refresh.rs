@@ -13,7 +13,7 @@ use crate::fault::FaultKind;
 use crate::simulation::Simulation;
 
 /// Grace period in which an exchanged secret yields the same successor, in milliseconds. The
-/// library uses 30 s, which is longer than the calm.
+/// library uses 30 s, which is longer than quiescence.
 const GRACE_MS: u64 = 4_000;
 
 /// Clock skew and message delays may shift the end of the grace period by this much.
@@ -143,8 +143,8 @@ impl Simulation {
         }
     }
 
-    /// D12: in calm, a secret is valid until the grace period after its exchange ends, and never
-    /// again. A crash may undo an exchange, and so may an attacker on the other side of a
+    /// D12: in quiescence, a secret is valid until the grace period after its exchange ends, and
+    /// never again. A crash may undo an exchange, and so may an attacker on the other side of a
     /// partition.
     fn check_verdict(
         &self,
@@ -159,7 +159,7 @@ impl Simulation {
         let exchanged = self.oracle.exchanged.get(&token.secret);
         let ms_since = |us: u64| (self.now_us - us) / 1_000;
         let lasts = |(at_us, crashes): (u64, u64)| {
-            at_us > self.calm_since_us && crashes == self.oracle.crashes
+            at_us > self.quiescent_since_us && crashes == self.oracle.crashes
         };
         let what = match verdict {
             RefreshVerdict::Reused => {

@@ -154,16 +154,17 @@ impl Simulation {
                 let store = self.hosts[host].store();
                 let left =
                     store.map(|store| devices(store, user.key(), Time(0))).unwrap_or_default();
-                // If the limit refuses logins, a session created in calm never exceeds it. But
+                // If the limit refuses logins, a session created in quiescence never exceeds it. But
                 // another session may have counted as idle for a moment, and a slow owner may be
                 // suspected.
                 let excused = [FaultKind::ShortLifetimes, FaultKind::Slow];
-                let calm = Time(BEGIN_MS + (self.calm_since_us + self.settle_us()) / 1_000);
-                let began_in_calm = |created: &Timestamp| created.hlc.time() > calm;
+                let quiescence =
+                    Time(BEGIN_MS + (self.quiescent_since_us + self.settle_us()) / 1_000);
+                let began_in_quiescence = |created: &Timestamp| created.hlc.time() > quiescence;
                 let is_accepted = limit.refuses
                     && !self.has_any(&excused)
                     && self.must_serve()
-                    && left.values().any(began_in_calm);
+                    && left.values().any(began_in_quiescence);
                 // Sessions of one refresh token end together, and more than one token may end at
                 // once.
                 let has_tokens =
@@ -197,7 +198,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// D3: in calm, a list has every session that the user can use.
+    /// D3: in quiescence, a list has every session that the user can use.
     fn check_list(
         &self,
         request: &Request,
@@ -225,8 +226,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// D8: in calm, no node serves a session that began before its user was signed out everywhere,
-    /// unless too many holders of that tombstone have crashed.
+    /// D8: in quiescence, no node serves a session that began before its user was signed out
+    /// everywhere, unless too many holders of that tombstone have crashed.
     pub(super) fn check_stays_signed_out(
         &self,
         host: usize,

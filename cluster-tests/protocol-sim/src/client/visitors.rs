@@ -41,8 +41,8 @@ impl Simulation {
         }
     }
 
-    /// P3: in calm, no node serves a session whose end was acknowledged, unless too many holders of
-    /// the tombstone have crashed.
+    /// P3: in quiescence, no node serves a session whose end was acknowledged, unless too many
+    /// holders of the tombstone have crashed.
     pub(crate) fn check_stays_ended(
         &self,
         host: usize,

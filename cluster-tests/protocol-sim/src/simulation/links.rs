@@ -19,7 +19,7 @@ impl Simulation {
         if self.phase != Phase::Storm {
             return Ok(());
         }
-        self.calm_since_us = self.now_us;
+        self.quiescent_since_us = self.now_us;
         self.trace(|_| format!("fault {fault:?}"));
         match fault {
             FaultEvent::Cut(directions) => {

@@ -16,7 +16,7 @@ pub const RECOVER_AFTER_MS: u64 = 10_000;
 
 /// How long a leader connects to the members of a higher cluster before it calls that cluster
 /// smaller, in milliseconds.
-pub(crate) const OUTBID_AFTER_MS: u64 = 3_000;
+pub(crate) const SUPERSEDE_AFTER_MS: u64 = 3_000;
 
 /// Log entries that a lost majority may have committed. Their indexes may be incarnations, so a new
 /// generation skips them.
@@ -116,16 +116,16 @@ impl Surroundings<'_> {
         if self.view.is_none() {
             return ClusterStep::Stay;
         }
-        // Rule larger-cluster-outbids (G5).
-        let outbids = self.leads
-            && self.outranked_ms >= OUTBID_AFTER_MS
+        // Rule larger-cluster-supersedes (G5).
+        let supersedes = self.leads
+            && self.outranked_ms >= SUPERSEDE_AFTER_MS
             && self.higher_views().next().is_some()
-            && !rules.off(Rule::LargerOutbids);
+            && !rules.off(Rule::LargerSupersedes);
         // Rule recover-without-leader (G2).
         let recovers = self.stuck_ms >= RECOVER_AFTER_MS
             && (self.leads || self.is_first() && !self.has_leader_out_of_reach())
             && !rules.off(Rule::StuckRecovers);
-        if !outbids && !recovers {
+        if !supersedes && !recovers {
             ClusterStep::Stay
         } else if self.is_member && (!self.needs_majority || self.reaches_majority()) {
             ClusterStep::Recover
@@ -137,7 +137,7 @@ impl Surroundings<'_> {
     }
 
     /// The members in reach that have not moved to a higher generation, without this node.
-    pub(crate) fn companions(&self) -> impl Iterator<Item = &MemberName> {
+    pub(crate) fn reachable_members(&self) -> impl Iterator<Item = &MemberName> {
         let own = self.generation();
         let stays = move |node: &ReachedNode| node.is_member && node.generation <= own;
         self.reached.iter().filter(move |(_, node)| stays(node)).map(|(name, _)| name)
@@ -154,7 +154,8 @@ impl Surroundings<'_> {
         let has_moved = |node: &ReachedNode| {
             node.is_member && node.generation > self.generation() && !is_known(node.generation)
         };
-        self.stuck_ms < RECOVER_AFTER_MS + OUTBID_AFTER_MS && self.reached.values().any(has_moved)
+        self.stuck_ms < RECOVER_AFTER_MS + SUPERSEDE_AFTER_MS
+            && self.reached.values().any(has_moved)
     }
 
     /// The views of higher generations whose leader is in reach.
@@ -179,7 +180,7 @@ impl Surroundings<'_> {
     /// Counts the members of this node's cluster that are in reach and that `view` omits.
     fn outside(&self, view: &View) -> usize {
         let names = names(view);
-        let members = self.companions().chain(self.is_member.then_some(self.name));
+        let members = self.reachable_members().chain(self.is_member.then_some(self.name));
         members.filter(|name| !names.contains(name)).count()
     }
 
@@ -202,13 +203,13 @@ impl Surroundings<'_> {
     fn reaches_majority(&self) -> bool {
         let members = self.view.map_or(0, |view| view.members.len());
         // Restarted members count if their disks agree that the nodes in reach are a majority.
-        2 * (1 + self.companions().count()) > members || self.has_founding_majority
+        2 * (1 + self.reachable_members().count()) > members || self.has_founding_majority
     }
 
     /// For a node that knows a cluster, but is not a member and reaches none.
     fn may_found_again(&self) -> bool {
         let leads = |node: &ReachedNode| node.leads;
-        // A leader of a lower generation outbids, so a second cluster is not needed.
+        // A leader of a lower generation supersedes this one, so a second cluster is not needed.
         !self.reached.values().any(leads) && (!self.needs_majority || self.has_founding_majority)
     }
 }
@@ -301,7 +302,7 @@ mod tests {
         assert_eq!(first_step(&removed), None);
     }
 
-    /// Tests rules follow-higher-generation (G4), larger-cluster-outbids (G5).
+    /// Tests rules follow-higher-generation (G4), larger-cluster-supersedes (G5).
     #[test]
     fn the_smaller_cluster_moves() {
         let own = view(5, "bc");
@@ -311,10 +312,10 @@ mod tests {
             first_step(&Surroundings { leads: true, other_views: vec![&other], ..node })
         };
         let follows = Some((ClusterStep::Follow(9), 0));
-        let outbids = Some((ClusterStep::Recover, 3));
+        let supersedes = Some((ClusterStep::Recover, 3));
         assert_eq!(step("xy", &[("c", MEMBER), ("x", HIGHER_LEADER), ("y", HIGHER)]), follows);
-        assert_eq!(step("x", &[("c", MEMBER), ("x", HIGHER_LEADER)]), outbids);
-        assert_eq!(step("uvwx", &[("c", MEMBER), ("x", HIGHER_LEADER)]), outbids, "only names");
+        assert_eq!(step("x", &[("c", MEMBER), ("x", HIGHER_LEADER)]), supersedes);
+        assert_eq!(step("uvwx", &[("c", MEMBER), ("x", HIGHER_LEADER)]), supersedes, "only names");
         assert_eq!(step("bc", &[("c", HIGHER_LEADER)]), follows, "c has recovered");
         let without_leader = step("xy", &[("x", HIGHER), ("y", HIGHER)]);
         assert_eq!(without_leader, Some((ClusterStep::Recover, 10)));

@@ -109,7 +109,7 @@ impl Founding {
     }
 
     /// All conditions for a start, in their order.
-    // Rules lowest-name-founds (G1), no-blind-founding (G11).
+    // Rules lowest-name-founds (G1), no-second-cluster (G11).
     fn may_found(
         &self,
         known: &Knowledge,
@@ -230,8 +230,8 @@ fn find_stranger(
     if strangers.len() > tolerated { strangers.pop() } else { None }
 }
 
-/// True if the keys of this node are no slip: a peer has read sessions with them, or at least half
-/// of the nodes have no log with other keys. The log of this node is then the odd one.
+/// True if the keys of this node are no mistake: a peer has read sessions with them, or at least
+/// half of the nodes have no log with other keys. The log of this node is then the odd one.
 fn do_peers_confirm_keys(known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
     let mut written_logs = 0;
     for peer in reached {

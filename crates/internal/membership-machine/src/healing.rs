@@ -13,7 +13,7 @@ use crate::new_group::{NewGroup, Origin};
 
 /// After a founding for which not all seeds answered, another cluster may hold the sessions of
 /// visitors. They get "unavailable" for this time, and are not signed out.
-const BLIND_FOUNDING_DOUBT: Duration = Duration::from_secs(30);
+const MISSING_SEEDS_WAIT: Duration = Duration::from_secs(30);
 
 /// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Healing {
     stuck_ms: u64,
     /// Time with a leader of a higher generation in reach.
     outranked_ms: u64,
-    founded_blindly: Option<Duration>,
+    founded_without_all_seeds: Option<Duration>,
 }
 
 impl Healing {
@@ -30,8 +30,8 @@ impl Healing {
         self.stuck_ms
     }
 
-    pub(crate) fn has_founded_blindly(&self, now: Duration) -> bool {
-        self.founded_blindly.is_some_and(|at| now < at + BLIND_FOUNDING_DOUBT)
+    pub(crate) fn has_founded_without_all_seeds(&self, now: Duration) -> bool {
+        self.founded_without_all_seeds.is_some_and(|at| now < at + MISSING_SEEDS_WAIT)
     }
 
     pub(crate) fn handle_tick(&mut self, known: &Knowledge) {
@@ -83,7 +83,7 @@ impl Healing {
         let reached: BTreeSet<MemberName> = known.reached_nodes().into_keys().collect();
         let has_seen_all = known.settings.seeds.is_empty() || known.seeds.are_all_reached(&reached);
         if has_timed_out && !has_seen_all {
-            self.founded_blindly = Some(known.now());
+            self.founded_without_all_seeds = Some(known.now());
         }
         tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
         let origin = Origin::Founding {
@@ -94,11 +94,11 @@ impl Healing {
     }
 
     /// A group that continues the view with the members in reach, and their names.
-    // Rules recover-without-leader (G2), larger-cluster-outbids (G5).
+    // Rules recover-without-leader (G2), larger-cluster-supersedes (G5).
     pub(crate) fn recover(&self, known: &Knowledge, view: &View) -> (NewGroup, Vec<String>) {
         let surroundings = self.surroundings(known, 0);
         let staying: BTreeSet<&MemberName> =
-            surroundings.companions().chain([&known.local.name]).collect();
+            surroundings.reachable_members().chain([&known.local.name]).collect();
         let members: Vec<&Member> =
             view.members.iter().filter(|member| staying.contains(&member.name)).collect();
         let names: Vec<String> = members.iter().map(|member| member.name.to_string()).collect();

@@ -71,7 +71,7 @@ pub struct Observation {
     /// The time by which sessions expire. It limits the indexes of Raft logs.
     pub session_time: Time,
     /// The links that are up.
-    pub connections: BTreeMap<MemberName, Connection>,
+    pub connections: BTreeMap<MemberName, ObservedConnection>,
     /// The memory of the sessions of this node.
     pub memory: MemoryUse,
     /// True if a connected node has another `cluster.voters`.
@@ -80,7 +80,7 @@ pub struct Observation {
 
 /// The connection with a process of another node.
 #[derive(Clone, Copy, Debug)]
-pub struct Connection {
+pub struct ObservedConnection {
     /// The start number of that process.
     pub start: u64,
     /// True if the view of the shards lists that process.

@@ -9,7 +9,7 @@ use protocol::{Member, MemberName, Rule, Rules, View};
 use session::Incarnation;
 
 use crate::clusters::ReachedNode;
-use crate::inputs::{Connection, LocalNode, Observation, Settings, Stage};
+use crate::inputs::{LocalNode, Observation, ObservedConnection, Settings, Stage};
 use crate::known_cluster::{KnownCluster, is_plausible};
 use crate::member_record::MemberRecord;
 use crate::message::SnapshotVersion;
@@ -141,7 +141,7 @@ impl Knowledge {
     /// it rarely; they count unless they are suspected.
     pub(crate) fn reached_nodes(&self) -> BTreeMap<MemberName, ReachedNode> {
         let has_leader = self.has_leader();
-        let reached = |(name, connection): (&MemberName, &Connection)| {
+        let reached = |(name, connection): (&MemberName, &ObservedConnection)| {
             let peer = self.peers.get(name)?;
             let entry = self.cluster.entry_of(name, connection.start);
             let is_trusted = entry.is_some_and(|member| self.suspected.answers(member));

@@ -32,12 +32,12 @@
 //!  known_cluster       the latest snapshots            admission         the first requests
 //!  shard_view          the view of the shards          departure         drain, leave, exit
 //!  member_record       the members before the start    leader            remove, choose voters
-//!  missing_nodes       who should be a member          outsiders         sessions elsewhere
+//!  missing_nodes       who should be a member          other_clusters    sessions elsewhere
 //!                                                      restore           sessions in logs
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
 //!                                                      progress          what to tell operators
-//!                                                      rest              when ticks may be rare
+//!                                                      idle              when ticks may be rare
 //! ```
 //!
 //! Only the machine changes the knowledge. Each part reads the knowledge, and owns its own state.
@@ -51,6 +51,7 @@ mod discovery;
 mod former_members;
 mod founding;
 mod healing;
+mod idle;
 mod inputs;
 mod joining;
 mod knowledge;
@@ -61,13 +62,12 @@ mod member_record;
 mod message;
 mod missing_nodes;
 mod new_group;
+mod other_clusters;
 mod output;
-mod outsiders;
 mod peer_statuses;
 mod progress;
 mod proposals;
 mod raft;
-mod rest;
 mod restore;
 mod restore_progress;
 mod seeds;
@@ -84,7 +84,7 @@ pub use clusters::{RECOVER_AFTER_MS, index_max};
 pub use discovery::Wanted;
 pub use founding::LISTEN_MS;
 pub use inputs::{
-    Connection, LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage, TICK,
+    LocalLog, LocalNode, Observation, ObservedConnection, Settings, ShardStatus, Stage, TICK,
 };
 pub use joining::too_little_memory;
 pub use knowledge::Route;
@@ -104,4 +104,4 @@ pub use raft::{
 };
 pub use restore::LogSurroundings;
 pub use restore_progress::RestoreProgress;
-pub use seeds::{Answer, Found, LookupError};
+pub use seeds::{Answer, LookupError, SearchResults};

@@ -15,6 +15,7 @@ use crate::discovery::Discovery;
 use crate::former_members::FormerMembers;
 use crate::founding::Founding;
 use crate::healing::{Healing, with_new_address};
+use crate::idle::{IDLE_AFTER, is_cluster_steady};
 use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage};
 use crate::joining::Joining;
 use crate::knowledge::{Knowledge, Route};
@@ -22,15 +23,14 @@ use crate::known_cluster::is_plausible;
 use crate::leader::Leader;
 use crate::member_record::MemberRecord;
 use crate::message::{ClusterSnapshot, MembershipMessage, NodeStatus, VoterGroup};
+use crate::other_clusters::OtherClusters;
 use crate::output::{Action, Output};
-use crate::outsiders::Outsiders;
 use crate::progress::{Progress, ProgressReporter};
 use crate::proposals::{ProposalKind, Proposals};
 use crate::raft::{LocalVoter, ProposeError, RequestSender};
-use crate::rest::{REST_AFTER, is_cluster_steady};
 use crate::restore::{LogSurroundings, Restore};
 use crate::restore_progress::RestoreProgress;
-use crate::seeds::Found;
+use crate::seeds::SearchResults;
 use crate::status_broadcast::StatusBroadcast;
 
 /// The membership of this process.
@@ -58,7 +58,7 @@ pub struct MembershipMachine {
     admission: Admission,
     departure: Departure,
     leader: Leader,
-    outsiders: Outsiders,
+    other_clusters: OtherClusters,
     restore: Restore,
     discovery: Discovery,
     broadcast: StatusBroadcast,
@@ -80,7 +80,7 @@ impl MembershipMachine {
             admission: Admission::default(),
             departure: Departure::default(),
             leader: Leader::default(),
-            outsiders: Outsiders::default(),
+            other_clusters: OtherClusters::default(),
             restore: Restore::default(),
             discovery: Discovery::default(),
             broadcast: StatusBroadcast::default(),
@@ -128,13 +128,13 @@ impl MembershipMachine {
 
     /// Ask this after [`advance`](Self::advance). Returns the time of sessions until which the
     /// machine needs no tick, unless there is [news](Self::handle_news).
-    // Rule idle-nodes-rest (D18).
-    pub fn rest_until(&self) -> Option<Time> {
-        let may_rest = self.known.now() >= self.last_news + REST_AFTER
+    // Rule idle-nodes-skip-ticks (D18).
+    pub fn idle_until(&self) -> Option<Time> {
+        let may_idle = self.known.now() >= self.last_news + IDLE_AFTER
             && self.healing.stuck_ms() == 0
             && *self.restore.progress() == RestoreProgress::default()
             && is_cluster_steady(&self.known);
-        may_rest.then(|| next_heartbeat_after(self.known.observed.session_time))
+        may_idle.then(|| next_heartbeat_after(self.known.observed.session_time))
     }
 
     /// True if that peer has said the same in its last status.
@@ -181,7 +181,7 @@ impl MembershipMachine {
             known.observed.now,
         );
         self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
-        self.doubt_missing_sessions();
+        self.await_other_clusters();
         self.known.peers.forget_silent(self.known.cluster.members());
     }
 
@@ -227,7 +227,7 @@ impl MembershipMachine {
     }
 
     /// The search has new results.
-    pub fn handle_found(&mut self, found: Found) {
+    pub fn handle_found(&mut self, found: SearchResults) {
         self.known.seeds.handle_found(found);
     }
 
@@ -279,7 +279,7 @@ impl MembershipMachine {
     // Rule views-synced-first (J3).
     pub fn handle_view_logged(&mut self) {
         let Some(view) = self.known.cluster.view().cloned() else { return };
-        self.doubt_missing_sessions();
+        self.await_other_clusters();
         if !self.known.shard_view.would_adopt(&view) {
             self.known.shard_view.keep();
             return;
@@ -401,7 +401,7 @@ impl MembershipMachine {
 
     /// Takes every step that is possible within the chosen cluster.
     pub fn advance(&mut self, shards: &ShardStatus, log: Option<LocalLog>) {
-        self.outsiders.end_doubt(&self.known, &mut self.output);
+        self.other_clusters.end_wait(&self.known, &mut self.output);
         self.admission.advance(&self.known, self.restore.holds_requests(), &mut self.output);
         self.request_snapshots();
         let own_status = self.own_status(shards);
@@ -543,9 +543,14 @@ impl MembershipMachine {
         }
     }
 
-    fn doubt_missing_sessions(&mut self) {
-        let has_founded_blindly = self.healing.has_founded_blindly(self.known.now());
-        self.outsiders.doubt(&self.known, has_founded_blindly, &mut self.output);
+    fn await_other_clusters(&mut self) {
+        let has_founded_without_all_seeds =
+            self.healing.has_founded_without_all_seeds(self.known.now());
+        self.other_clusters.extend_wait(
+            &self.known,
+            has_founded_without_all_seeds,
+            &mut self.output,
+        );
     }
 
     fn own_status(&self, shards: &ShardStatus) -> NodeStatus {
@@ -563,7 +568,7 @@ impl MembershipMachine {
             may_hold_sessions: known.is_member() || shards.has_sessions_to_return,
             former_members: self.former_members.count(),
             is_stopping: known.is_stopping(),
-            has_founded_blindly: self.healing.has_founded_blindly(known.now()),
+            has_founded_without_all_seeds: self.healing.has_founded_without_all_seeds(known.now()),
             has_leader: known.has_leader(),
             needed: shards.needed_leavers.clone(),
             log: self.restore.report().cloned(),

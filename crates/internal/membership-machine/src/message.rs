@@ -81,7 +81,7 @@ pub struct NodeStatus {
     /// True once it is about to stop.
     pub is_stopping: bool,
     /// True for some time after it has founded a cluster although not all seeds had answered.
-    pub has_founded_blindly: bool,
+    pub has_founded_without_all_seeds: bool,
     /// True if it leads its group, or reaches the leader.
     pub has_leader: bool,
     /// The leaving members on which its requests still depend.
@@ -106,7 +106,7 @@ impl Default for NodeStatus {
             may_hold_sessions: false,
             former_members: 0,
             is_stopping: false,
-            has_founded_blindly: false,
+            has_founded_without_all_seeds: false,
             has_leader: false,
             needed: BTreeSet::new(),
             log: None,

@@ -31,7 +31,7 @@ pub struct LookupError {
 
 /// The results of the search so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct SearchResults {
     /// The addresses of each seed and wanted member. One that is missing was not resolved yet.
     pub resolved: BTreeMap<String, Vec<SocketAddr>>,
     /// Why a name has resolved to no address.
@@ -42,7 +42,7 @@ pub struct Found {
     pub causes: BTreeMap<SocketAddr, String>,
 }
 
-impl Found {
+impl SearchResults {
     /// Replaces the result of the previous lookup of a name.
     pub fn record_lookup(&mut self, seed: String, resolved: Result<Vec<SocketAddr>, LookupError>) {
         self.lookup_errors.remove(&seed);
@@ -63,7 +63,7 @@ pub(crate) struct Seeds {
     own: MemberName,
     /// `cluster.seeds`.
     listed: Vec<String>,
-    found: Found,
+    found: SearchResults,
     /// The addresses of each seed at its last lookup that did not fail.
     last_resolved: BTreeMap<String, Vec<SocketAddr>>,
     /// The seeds and addresses where an operator expects no node, until one answers there.
@@ -75,13 +75,13 @@ impl Seeds {
         Self {
             own: own.clone(),
             listed: listed.to_vec(),
-            found: Found::default(),
+            found: SearchResults::default(),
             last_resolved: BTreeMap::new(),
             dismissed: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn handle_found(&mut self, found: Found) {
+    pub(crate) fn handle_found(&mut self, found: SearchResults) {
         self.found = found;
         for seed in &self.listed {
             let has_failed = self.found.lookup_errors.get(seed).is_some_and(|it| !it.is_definite);
@@ -199,7 +199,7 @@ impl Seeds {
 
     /// True if all seeds are closed, and list several machines, this one with another port than
     /// `own_address` has. Nodes that share a single machine need different ports.
-    // Rule no-blind-founding (G11).
+    // Rule no-second-cluster (G11).
     pub(crate) fn have_wrong_port(&self, own_address: &str) -> bool {
         let Ok(own) = own_address.parse::<SocketAddr>() else { return false };
         let mut lists_this_machine = false;
@@ -334,7 +334,7 @@ mod tests {
         let seed: String = "app:7".parse().unwrap();
         let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
         let mut seeds = Seeds::new(&"a".into(), &[seed]);
-        seeds.handle_found(Found { resolved, answers, ..Found::default() });
+        seeds.handle_found(SearchResults { resolved, answers, ..SearchResults::default() });
         seeds
     }
 
@@ -361,7 +361,7 @@ mod tests {
         }
     }
 
-    /// Tests rule no-blind-founding (G11).
+    /// Tests rule no-second-cluster (G11).
     #[test]
     fn closed_seeds_that_list_this_machine_among_others_have_a_wrong_port() {
         let closed = [("192.0.2.1:7", Answer::Closed), ("192.0.2.2:7", Answer::Closed)];

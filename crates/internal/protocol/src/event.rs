@@ -7,9 +7,9 @@ use session::{
 };
 
 use crate::ack::AckReport;
-use crate::doubt::Doubt;
 use crate::range::RangePage;
 use crate::session_events::SessionEvent;
+use crate::unavailable::UnavailableReason;
 use crate::violation::Violation;
 
 /// Identifies a request of the application until it is answered. The caller chooses it, unique per
@@ -40,7 +40,7 @@ pub enum CommitOutcome {
     Full,
     /// The commit cannot be executed now, for this reason; nothing took effect. The reason is never
     /// sent: after a refusal, the node of the request tries another owner.
-    Unavailable(#[serde(skip, default = "cause_at_peer")] Doubt),
+    Unavailable(#[serde(skip, default = "cause_at_peer")] UnavailableReason),
     /// The commit was sent to an owner that did not answer, or it lacks required acknowledgements
     /// (rule C2): it may or may not take effect.
     Unknown,
@@ -53,8 +53,8 @@ pub enum CommitOutcome {
     Count(u64),
 }
 
-const fn cause_at_peer() -> Doubt {
-    Doubt::NoCoordinator
+const fn cause_at_peer() -> UnavailableReason {
+    UnavailableReason::NoCoordinator
 }
 
 /// A session in the list of its user.
@@ -86,7 +86,7 @@ pub enum OpenOutcome {
     /// The session does not exist, and this node may say so (rule N1, invariant I-NF).
     NotFound,
     /// This node cannot tell now, for this reason; try again.
-    Unavailable(Doubt),
+    Unavailable(UnavailableReason),
 }
 
 impl OpenOutcome {

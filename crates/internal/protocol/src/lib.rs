@@ -21,7 +21,7 @@
 //! commit  repair  handoff  memory     who executes, compares, drops, evicts
 //! outbox  reporter  unsynced          what peers lack, who reports, what waits for the log
 //! users  ends                         what ends together, who counts an end
-//! doubt                               why a request gets "unavailable"
+//! unavailable                         why a request gets "unavailable"
 //! cluster  store                      who owns and who answers; the sessions
 //! ```
 //!
@@ -39,7 +39,6 @@ mod cluster;
 pub mod codec;
 mod commit;
 mod counters;
-mod doubt;
 mod ends;
 mod event;
 #[cfg(test)]
@@ -64,6 +63,7 @@ mod retry_budget;
 mod rules;
 mod session_events;
 mod store;
+mod unavailable;
 mod unsynced;
 mod users;
 mod violation;
@@ -73,7 +73,6 @@ mod wire_version;
 pub use ack::{Ack, AckReport};
 pub use capacity::SurplusGuard;
 pub use counters::Counters;
-pub use doubt::Doubt;
 pub use ends::{EndOrigin, SessionEnd};
 pub use event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession};
 pub use handoff::HandoffProgress;
@@ -95,4 +94,5 @@ pub use range::{KeyRange, RangePage};
 pub use rules::{Rule, Rules};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
+pub use unavailable::UnavailableReason;
 pub use violation::Violation;

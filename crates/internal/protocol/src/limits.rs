@@ -79,7 +79,7 @@ pub const EVENTS_HELD_MS: u64 = 20_000;
 /// per second and shard.
 pub const EVENTS_HELD_MAX: usize = 8_192;
 
-/// Interval at which the driver calls `handle_tick` unless the process rests, in milliseconds.
+/// Interval at which the driver calls `handle_tick` unless the process idles, in milliseconds.
 pub const TICK_MS: u64 = 50;
 
 /// Interval between two comparisons with a peer, in milliseconds, plus or minus 20 %.
@@ -212,8 +212,8 @@ pub const SWEEP_PER_TICK_MAX: usize = 512;
 /// Percentage of the memory limit above which anonymous sessions are evicted (rule M1).
 pub const EVICT_ABOVE_PERCENT: usize = 90;
 
-/// Percentage of the memory limit above which the rest is reserved for users who sign in (rule M1).
-/// A sign-in ends the session that it replaces, so 5 % is enough.
+/// Percentage of the memory limit above which the rest is reserved for users who sign in
+/// (rule M1). A sign-in ends the session that it replaces, so 5 % is enough.
 pub const RESERVED_ABOVE_PERCENT: usize = 95;
 
 /// Percentage of the memory limit up to which the Redis port may create leases (rule M1). Each leaves
@@ -295,7 +295,7 @@ pub const EPOCHS_AHEAD_MAX: u64 = 1 << 20;
 /// After a process has moved to another cluster, a request for data that no member has waits up to
 /// this many milliseconds for the other members of its previous cluster. They decide within a
 /// second or two, and a request has five (rule V15).
-pub const COMPANIONS_MS: u64 = 3_000;
+pub const MERGING_MEMBERS_MS: u64 = 3_000;
 
 /// Tombstones that one shard writes with neither a copy nor a token, per
 /// [`UNPROVEN_ENDS_WINDOW_MS`] (rule D13). That is 270 logouts per second and process, and 400 kB a

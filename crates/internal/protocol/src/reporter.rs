@@ -6,11 +6,11 @@ use session::reserved::{NAMESPACE, RENEWED};
 use session::{Delta, DeltaBody, EncodedValue, Incarnation, Session, SessionKey, Time, Tombstone};
 
 use crate::cluster::Cluster;
-use crate::doubt::Doubts;
 use crate::limits::{EVENTS_HELD_MAX, EVENTS_HELD_MS};
 use crate::rules::Rule;
 use crate::session_events::{SessionChange, SessionDetails, SessionEvent};
 use crate::store::{StateRef, Store};
+use crate::unavailable::OutsideHolders;
 use crate::users::is_refresh_token;
 
 /// The session events that this shard notices.
@@ -51,7 +51,7 @@ impl Reporter {
         &self,
         store: &Store,
         cluster: &Cluster,
-        doubts: &Doubts,
+        outside_holders: &OutsideHolders,
         key: SessionKey,
         now: Time,
     ) -> Option<SessionEvent> {
@@ -61,8 +61,8 @@ impl Reporter {
         let session = store.session(key)?;
         let created = session.header.created.hlc.time();
         let is_recent = created.plus(EVENTS_HELD_MS) > cluster.clock_state.to_cluster(now);
-        let is_new =
-            is_recent || cluster.is_authoritative_for(key) && !doubts.awaits_logs(cluster.rules);
+        let is_new = is_recent
+            || cluster.is_authoritative_for(key) && !outside_holders.awaits_logs(cluster.rules);
         is_new.then(|| SessionEvent::of(key, SessionChange::Created, session))
     }
 

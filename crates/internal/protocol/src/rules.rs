@@ -131,7 +131,7 @@ pub enum Rule {
     /// G4: a node does not follow a smaller cluster.
     LargerStays,
     /// G5: the leader of the larger cluster begins a higher generation.
-    LargerOutbids,
+    LargerSupersedes,
     /// G6: a process does not take up an incarnation again.
     IncarnationGivenUp,
     /// G10: the first member waits for a second one.
@@ -234,7 +234,7 @@ mod switched {
             Self::StuckRecovers,
             Self::RandomGeneration,
             Self::LargerStays,
-            Self::LargerOutbids,
+            Self::LargerSupersedes,
             Self::IncarnationGivenUp,
             Self::FirstMemberWaits,
             Self::EndsSyncedFirst,
@@ -264,7 +264,7 @@ mod switched {
             Self::StuckRecovers,
             Self::RandomGeneration,
             Self::LargerStays,
-            Self::LargerOutbids,
+            Self::LargerSupersedes,
             Self::IncarnationGivenUp,
             Self::FirstMemberWaits,
             Self::EndsSyncedFirst,

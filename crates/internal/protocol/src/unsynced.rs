@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use session::{DeltaBody, EndReason, Incarnation};
 
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::limits::{ANSWERS_MAX, REPLACEMENTS_MAX};
 use crate::message::{Commit, Lifecycle, Message, Transmit};
+use crate::unavailable::UnavailableReason;
 
 use crate::rules::{Rule, Rules};
 use crate::store::Journal;
@@ -120,7 +120,7 @@ impl Unsynced {
                 Event::Committed(ticket, CommitOutcome::Unknown)
             }
             (Event::Opened(ticket, _), false) => {
-                Event::Opened(ticket, OpenOutcome::Unavailable(Doubt::FailingDisk))
+                Event::Opened(ticket, OpenOutcome::Unavailable(UnavailableReason::FailingDisk))
             }
             (event, _) => event,
         })

@@ -48,15 +48,15 @@ impl PnCounter {
     #[must_use]
     pub(crate) fn with(&self, stamp: Timestamp, amount: i64) -> Option<Self> {
         let at = self.0.binary_search_by_key(&stamp.incarnation, |entry| entry.0);
-        let mut tally =
+        let mut totals =
             at.map_or(WriterTotals { hlc: stamp.hlc, plus: 0, minus: 0 }, |at| self.0[at].1);
-        tally.hlc = stamp.hlc;
-        let sum = if amount < 0 { &mut tally.minus } else { &mut tally.plus };
+        totals.hlc = stamp.hlc;
+        let sum = if amount < 0 { &mut totals.minus } else { &mut totals.plus };
         *sum = sum.checked_add(amount.unsigned_abs())?;
         let mut counter = self.clone();
         match at {
-            Ok(at) => counter.0[at].1 = tally,
-            Err(at) => counter.0.insert(at, (stamp.incarnation, tally)),
+            Ok(at) => counter.0[at].1 = totals,
+            Err(at) => counter.0.insert(at, (stamp.incarnation, totals)),
         }
         Some(counter)
     }
@@ -74,9 +74,9 @@ impl PnCounter {
 
     /// True if `version` covers every change of this counter.
     pub(crate) fn is_covered_by(&self, version: &VersionVector) -> bool {
-        self.0
-            .iter()
-            .all(|&(incarnation, tally)| version.covers(Timestamp { hlc: tally.hlc, incarnation }))
+        self.0.iter().all(|&(incarnation, totals)| {
+            version.covers(Timestamp { hlc: totals.hlc, incarnation })
+        })
     }
 
     pub(crate) const fn size_bytes(&self) -> usize {

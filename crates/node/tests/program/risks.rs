@@ -157,7 +157,7 @@ fn a_node_with_a_new_secret_founds_a_cluster_only_for_an_operator() {
     wait_until_ready(&new);
 }
 
-/// Tests rule no-blind-founding (G11): this is how an operator replaces a secret that has leaked.
+/// Tests rule no-second-cluster (G11): this is how an operator replaces a secret that has leaked.
 #[test]
 fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
     let dir = tempfile::tempdir().unwrap();
@@ -182,7 +182,7 @@ fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
     assert_ne!(log(), old_log);
 }
 
-/// Tests rule no-blind-founding (G11).
+/// Tests rule no-second-cluster (G11).
 #[test]
 fn an_expired_log_with_another_key_holds_no_node_back() {
     let dir = tempfile::tempdir().unwrap();

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use tokio::time::Instant;
 
 use crate::config::WithoutMajority;
@@ -17,7 +17,7 @@ use crate::config::WithoutMajority;
 /// when a node starts, and a broken one is replaced within a fraction of this time.
 const REFUSE_AFTER: Duration = Duration::from_secs(1);
 
-/// Follows the text of [`Doubt::NoMajority`].
+/// Follows the text of [`UnavailableReason::NoMajority`].
 pub(crate) const MAJORITY_REMEDY: &str =
     "(cluster.without_majority = \"refuse\"): start the others, or fix the network between them";
 
@@ -72,15 +72,15 @@ impl Majority {
     }
 
     /// Why this node refuses writes; `None` if it accepts them.
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    pub(crate) fn unavailable_reason(&self) -> Option<UnavailableReason> {
         let lost = (*self.lost.lock()).filter(|lost| lost.refuses)?;
         let Reachability { members, reached } = lost.reach;
-        Some(Doubt::NoMajority { reached, members })
+        Some(UnavailableReason::NoMajority { reached, members })
     }
 
     /// The same with the remedy.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.doubt().map(|doubt| format!("{doubt} {MAJORITY_REMEDY}"))
+        self.unavailable_reason().map(|reason| format!("{reason} {MAJORITY_REMEDY}"))
     }
 
     /// True while this node needs a majority and reaches none, even if it still accepts writes.

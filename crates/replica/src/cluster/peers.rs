@@ -16,7 +16,7 @@ use transport::{ClusterName, NodeName};
 
 use self::handshake::hello;
 pub(crate) use self::handshake::{Mismatch, PeerHello, hash_of, name_in_use};
-pub(crate) use self::state::{ClusterState, Connection};
+pub(crate) use self::state::{ClusterState, ConnectedProcess};
 use crate::read_mostly::ReadMostly;
 
 /// Finds peers by name and by incarnation.

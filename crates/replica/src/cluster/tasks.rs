@@ -118,7 +118,7 @@ async fn tick(driver: Arc<Driver>) {
         tokio::select! {
             biased;
             () = &mut timer => {}
-            () = driver.rest.ended() => {
+            () = driver.idle_period.ended() => {
                 let next = timer.deadline().min(Instant::now() + TICK);
                 timer.as_mut().reset(next);
                 due = due.min(uptime() + TICK);
@@ -139,9 +139,9 @@ async fn tick(driver: Arc<Driver>) {
                 port_checks.spawn(async move { driver.check_port(peer).await });
             }
         }
-        let next = driver.begin_rest().unwrap_or(began + TICK);
+        let next = driver.begin_idle().unwrap_or(began + TICK);
         timer.as_mut().reset(next);
-        // No rest is longer. The remainder was a pause during this tick.
+        // No idle period is longer. The remainder was a pause during this tick.
         due = began_uptime + next.duration_since(began).min(Duration::from_millis(HEARTBEAT_MS));
     }
 }

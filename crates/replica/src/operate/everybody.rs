@@ -150,7 +150,10 @@ impl Replica {
             }
         }
         let cause = if nodes.is_empty() {
-            driver.shard_doubt().map(|doubt| doubt.to_string()).or(progress.isolation)?
+            driver
+                .shard_unavailable_reason()
+                .map(|reason| reason.to_string())
+                .or(progress.isolation)?
         } else {
             format!("no answer from {}", Vec::from_iter(nodes).join(", "))
         };

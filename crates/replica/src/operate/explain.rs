@@ -207,8 +207,8 @@ impl Replica {
                     if tombstone.reason == EndReason::Expired { "expired" } else { "ended" };
                 return Explanation { state, reason: Some(reason), why: why.into(), ..known };
             }
-            OpenOutcome::Unavailable(doubt) => {
-                ("unavailable", format!("requests get 503: {doubt}").into())
+            OpenOutcome::Unavailable(reason) => {
+                ("unavailable", format!("requests get 503: {reason}").into())
             }
             OpenOutcome::NotFound => {
                 let (state, why) = describe_absence(may_expire, driver.clock.cluster_time());

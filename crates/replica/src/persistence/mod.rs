@@ -152,7 +152,7 @@ impl OpenLog {
         let policy = settings.policy();
         let LogSettings { folder, keys, options, is_alone, now, .. } = settings;
         let token_keys = keys.read().clone();
-        let Found { content, disk, notice } = find(&folder, &token_keys, &options, now);
+        let FolderState { content, disk, notice } = find(&folder, &token_keys, &options, now);
         let sessions = content.sessions() as u64;
         let Content { summary, served, shards } = content;
         let (disk, failure) = match disk {
@@ -270,7 +270,7 @@ fn millis_since_write(folder: &Folder) -> u64 {
 }
 
 /// What a starting process finds in its folder.
-struct Found {
+struct FolderState {
     content: Content,
     /// An error if the log can be read, but not written.
     disk: std::io::Result<Disk>,
@@ -278,7 +278,7 @@ struct Found {
     notice: Option<String>,
 }
 
-fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Found {
+fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> FolderState {
     let path = folder.log_path();
     let began = Instant::now();
     let read = || -> Result<_, Unreadable> {
@@ -289,7 +289,11 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Foun
     let (content, reader) = match read() {
         Ok(Some(found)) => found,
         Ok(None) => {
-            return Found { content: Content::empty(options), disk: Ok(Disk::Empty), notice: None };
+            return FolderState {
+                content: Content::empty(options),
+                disk: Ok(Disk::Empty),
+                notice: None,
+            };
         }
         Err(why) => {
             let (disk, effect) = if matches!(why, Unreadable::Key) {
@@ -300,7 +304,7 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Foun
             let notice = format!("{effect}: {path:?} {why}");
             tracing::error!("{notice}");
             let content = Content::empty(options);
-            return Found { content, disk: Ok(disk), notice: Some(notice) };
+            return FolderState { content, disk: Ok(disk), notice: Some(notice) };
         }
     };
     tracing::info!("read {} sessions from {path:?} in {:.1?}", content.sessions(), began.elapsed());
@@ -312,5 +316,5 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Foun
     });
     notice.iter().for_each(|notice| tracing::warn!("{notice}"));
     let disk = folder.open_to_write().and_then(|file| reader.into_log(file)).map(Disk::Open);
-    Found { content, disk, notice }
+    FolderState { content, disk, notice }
 }

@@ -59,7 +59,7 @@ pub(super) enum Disk {
     /// Perhaps a log that this process has not loaded. The same, but it is set aside.
     Unread,
     /// A log with another key. It stays as it is until this process is a member, because the secret
-    /// may be a slip. Before that, a process has nothing to log.
+    /// may be a mistake. Before that, a process has nothing to log.
     Foreign,
 }
 

@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
-use crate::session::plan::{Scope, Step};
+use crate::session::plan::{Scope, SessionAction};
 use crate::session::repository::{Loaded, worst_report};
 use crate::session::working_copy::{Action, Undo};
 
@@ -37,7 +37,7 @@ impl Session {
         let mut working = self.working();
         // A step that the handler has planned meanwhile was meant for the session that it saw, even
         // if that has ended. The next commit reports it.
-        if working.plan.step == Step::Keep {
+        if working.plan.step == SessionAction::Keep {
             match loaded {
                 Ok(Loaded::Session { data, .. }) => working.rebase(*data),
                 Ok(Loaded::Ended(tombstone)) => {
@@ -121,7 +121,7 @@ impl Session {
             session.rebase_before_renewal().await?;
             let step = session.working().plan.step.clone();
             let mut ended = None;
-            if step == Step::SignOut {
+            if step == SessionAction::SignOut {
                 ended = Box::pin(session.log_out()).await?;
             } else if step.signs_out() {
                 session.end_unknown().await?;
@@ -213,14 +213,14 @@ impl Session {
     /// If the next commit continues the session under another id, first merges concurrent writes.
     /// Otherwise a role that was just revoked would be back.
     async fn rebase_before_renewal(&self) -> Result<(), Failure> {
-        if !self.is_available() || self.working().plan.step != Step::Renew {
+        if !self.is_available() || self.working().plan.step != SessionAction::Renew {
             return Ok(());
         }
         let loaded = self.reload().await.map_err(|failure| Failure::unavailable(failure.cause))?;
         // If it has ended, the commit reports that.
         let Loaded::Session { data, .. } = loaded else { return Ok(()) };
         let mut working = self.working();
-        if data.version == working.found.context || working.plan.step != Step::Renew {
+        if data.version == working.found.context || working.plan.step != SessionAction::Renew {
             return Ok(());
         }
         Ok(working.try_rebase(*data)?)

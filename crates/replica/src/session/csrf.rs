@@ -3,7 +3,7 @@
 use session::{SessionKey, VersionToken};
 
 use crate::error::Error;
-use crate::session::plan::Step;
+use crate::session::plan::SessionAction;
 use crate::session::refresh_token::linked_refresh_token;
 use crate::session::working_copy::WorkingCopy;
 use crate::session::{Session, form_key};
@@ -71,9 +71,9 @@ fn next_device_key(working: &WorkingCopy) -> Option<SessionKey> {
     }
     let remembered = linked_refresh_token(&working.data).map(form_key::of_refresh_token);
     remembered.or_else(|| match working.plan.step {
-        Step::Keep => form_key::inherited(working),
-        Step::Renew => form_key::to_pass_on(working),
-        Step::SignIn { .. } | Step::Resume(_) | Step::SignOut => None,
+        SessionAction::Keep => form_key::inherited(working),
+        SessionAction::Renew => form_key::to_pass_on(working),
+        SessionAction::SignIn { .. } | SessionAction::Resume(_) | SessionAction::SignOut => None,
     })
 }
 

@@ -1,6 +1,6 @@
 //! An error together with its cause. The public errors have no room for one.
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 
 use crate::error::{CommitError, Error, OpenError, RefreshError};
 
@@ -9,11 +9,11 @@ use crate::error::{CommitError, Error, OpenError, RefreshError};
 pub(crate) struct Failure<E = CommitError> {
     pub(super) error: E,
     /// Set if the error says "unavailable".
-    pub(super) cause: Option<Doubt>,
+    pub(super) cause: Option<UnavailableReason>,
 }
 
 impl Failure {
-    pub(super) const fn unavailable(cause: Option<Doubt>) -> Self {
+    pub(super) const fn unavailable(cause: Option<UnavailableReason>) -> Self {
         Self { error: CommitError::Unavailable, cause }
     }
 }

@@ -1,6 +1,6 @@
 //! What a request has read: which session it has, and at which version.
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use session::{EndReason, SessionId, SessionKey, VersionToken, VersionVector};
 
 /// What a request knows about its session, apart from the content.
@@ -9,7 +9,7 @@ pub(super) struct Found {
     pub(super) presence: Presence,
     /// Why the session, or the refresh token that would start it, cannot be read. It then looks
     /// empty and can only be replaced or ended (rule D7).
-    pub(super) doubt: Option<Doubt>,
+    pub(super) unavailable: Option<UnavailableReason>,
     /// The session that the client named and no node knows, with its version token. It may live in
     /// another cluster, so it is remembered even after this request has created a session.
     pub(super) unknown: Option<(SessionKey, Option<VersionToken>)>,
@@ -45,7 +45,7 @@ impl Default for Presence {
 
 impl Found {
     pub(super) const fn is_unavailable(&self) -> bool {
-        self.doubt.is_some()
+        self.unavailable.is_some()
     }
 
     pub(super) fn exists(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::error::CommitError;
 use crate::session::Session;
 use crate::session::commit::RunningCommit;
 use crate::session::failure::Failure;
-use crate::session::plan::Step;
+use crate::session::plan::SessionAction;
 use crate::session::refresh_token::start_once;
 use crate::session::repository::{FailedCreation, Loaded, Repository, worst_report};
 use crate::session::successor::Successor;
@@ -73,7 +73,7 @@ impl Repository {
         let key = id.key();
         let successor = self.successor_to_replace(new).await;
         if let Some(successor) = &successor
-            && let Step::SignIn { starts_empty: false, .. } = new.step
+            && let SessionAction::SignIn { starts_empty: false, .. } = new.step
         {
             successor.pass_attributes_to(&mut new.content);
         }
@@ -122,7 +122,7 @@ impl Repository {
         let mut edits = self.origin_marks();
         edits.append(&mut new.marks);
         edits.append(&mut new.content);
-        let resumes = matches!(new.step, Step::Resume(_));
+        let resumes = matches!(new.step, SessionAction::Resume(_));
         if resumes {
             edits.iter_mut().for_each(start_once);
         }
@@ -182,7 +182,7 @@ impl Repository {
     async fn end_old_session(
         &self,
         old: &OldSession,
-        step: &Step,
+        step: &SessionAction,
         own: SessionKey,
         created: Timestamp,
     ) -> Result<AckReport, Failure> {
@@ -200,11 +200,11 @@ impl Repository {
     async fn joins_parallel_sign_in(
         &self,
         old: &OldSession,
-        step: &Step,
+        step: &SessionAction,
         own: SessionKey,
         created: Timestamp,
     ) -> bool {
-        let Step::SignIn { user, .. } = step else { return false };
+        let SessionAction::SignIn { user, .. } = step else { return false };
         let is_replaced = matches!(self.load(old.key, None).await,
             Ok(Loaded::Ended(tombstone)) if tombstone.reason == EndReason::Rotated);
         if !is_replaced {
@@ -225,7 +225,7 @@ impl Repository {
 
     /// For a sign-in with a replaced id: the session of the same user that was made from that id.
     async fn successor_to_replace(&self, new: &NewSession) -> Option<Successor> {
-        let Step::SignIn { user, .. } = &new.step else { return None };
+        let SessionAction::SignIn { user, .. } = &new.step else { return None };
         if new.old.is_some() {
             return None;
         }
@@ -238,7 +238,7 @@ impl Repository {
     // Rule logout-outlasts-merge (D13).
     fn unknown_to_replace(&self, new: &NewSession) -> Option<(SessionKey, VersionVector)> {
         let (key, Some(version_token)) = new.unknown.clone()? else { return None };
-        let is_login = new.user.is_some() && !matches!(new.step, Step::Resume(_));
+        let is_login = new.user.is_some() && !matches!(new.step, SessionAction::Resume(_));
         let may_live = version_token.may_expire > self.now();
         (is_login && may_live).then_some((key, version_token.version))
     }

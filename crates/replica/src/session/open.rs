@@ -67,9 +67,9 @@ impl Session {
                 working.found.unknown = Some((key, version_token));
                 return Self::new(repository, working);
             }
-            Err(doubt) => {
+            Err(reason) => {
                 let mut working = empty_copy(repository);
-                working.found.doubt = Some(doubt);
+                working.found.unavailable = Some(reason);
                 working.found.context = seen.clone();
                 working
             }

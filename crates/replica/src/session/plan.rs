@@ -1,8 +1,8 @@
 //! What a request wants done to its session, as plain data, and what a failure leaves of it.
 //!
 //! **A failure may discard what grants access, never what ends it.** [`Plan::endings`] says what
-//! outlasts a failed request; [`Step::is_retried_after`] and [`Plan::give_up`] say what outlasts a
-//! failed commit.
+//! outlasts a failed request; [`SessionAction::is_retried_after`] and [`Plan::give_up`] say what
+//! outlasts a failed commit.
 
 use session::{Edit, SessionId, UserName};
 
@@ -13,7 +13,7 @@ use crate::session::time::Lifetime;
 /// The changes of a request that are not committed yet.
 #[derive(Default)]
 pub(crate) struct Plan {
-    pub(crate) step: Step,
+    pub(crate) step: SessionAction,
     /// In the order in which the request has made them.
     pub(super) edits: Vec<Edit>,
     /// The timeouts of the next session that this request creates.
@@ -32,7 +32,7 @@ pub(crate) struct Plan {
 
 /// What happens to the session, besides the edits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum SessionAction {
     /// Keep it. If there is none, the first edit creates it.
     #[default]
     Keep,
@@ -97,11 +97,12 @@ impl Plan {
         }
         // A second sign-in does not bring back what the first has left behind.
         let starts_empty = attributes == Attributes::Clear
-            || matches!(self.step, Step::SignIn { starts_empty: true, .. });
+            || matches!(self.step, SessionAction::SignIn { starts_empty: true, .. });
         self.lifetime = lifetime;
         // Rule keys-by-user (D3).
         self.promised_id = self.promised_id.take().filter(|id| id.has_prefix_of(&user));
-        self.step = Step::SignIn { user, starts_empty, follows_sign_out: self.step.signs_out() };
+        self.step =
+            SessionAction::SignIn { user, starts_empty, follows_sign_out: self.step.signs_out() };
         self.has_new_id = true;
     }
 
@@ -113,14 +114,14 @@ impl Plan {
 
     /// Continues the session under another id, unless a step already replaces the session.
     pub(super) fn replace_session(&mut self, exists: bool) {
-        if self.step == Step::Keep && exists {
-            self.step = Step::Renew;
+        if self.step == SessionAction::Keep && exists {
+            self.step = SessionAction::Renew;
             self.lifetime = Lifetime::default();
         }
     }
 
     pub(super) fn sign_out(&mut self) {
-        self.step = Step::SignOut;
+        self.step = SessionAction::SignOut;
         self.edits.clear();
         self.lifetime = Lifetime::default();
         self.promised_id = None;
@@ -131,9 +132,9 @@ impl Plan {
     pub(super) fn is_empty(&self, exists: bool) -> bool {
         match self.step {
             _ if self.end_others_of.is_some() => false,
-            Step::Keep => self.edits.is_empty() && (exists || self.promised_id.is_none()),
-            Step::SignIn { .. } | Step::Resume(_) | Step::Renew => false,
-            Step::SignOut => !exists,
+            SessionAction::Keep => self.edits.is_empty() && (exists || self.promised_id.is_none()),
+            SessionAction::SignIn { .. } | SessionAction::Resume(_) | SessionAction::Renew => false,
+            SessionAction::SignOut => !exists,
         }
     }
 
@@ -166,8 +167,9 @@ impl Plan {
         endings
     }
 
-    /// Takes back the edits of a commit that is [retried](Step::is_retried_after). `fresh_id`
-    /// replaces its promised id: under that, the next commit could find remains of the failed one.
+    /// Takes back the edits of a commit that is [retried](SessionAction::is_retried_after).
+    /// `fresh_id` replaces its promised id: under that, the next commit could find remains of the
+    /// failed one.
     pub(super) fn retry(&mut self, mut edits: Vec<Edit>, fresh_id: Option<SessionId>) {
         edits.append(&mut self.edits);
         self.edits = edits;
@@ -176,7 +178,7 @@ impl Plan {
 
     /// Discards a step that is not retried, except for the sign-out before it. Another step that
     /// the request has planned meanwhile stays.
-    pub(super) fn give_up(&mut self, failed: &Step) {
+    pub(super) fn give_up(&mut self, failed: &SessionAction) {
         self.refresh_token = None;
         if self.step != *failed {
             return;
@@ -184,12 +186,12 @@ impl Plan {
         if failed.signs_out() {
             self.sign_out();
         } else {
-            self.step = Step::Keep;
+            self.step = SessionAction::Keep;
         }
     }
 }
 
-impl Step {
+impl SessionAction {
     /// True if a session with another id takes the place of the present session.
     pub(super) const fn replaces_session(&self) -> bool {
         matches!(self, Self::SignIn { .. } | Self::Resume(_) | Self::Renew)

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{AckReport, Doubt, EndOrigin};
+use protocol::{AckReport, EndOrigin, UnavailableReason};
 use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN, REFRESH_TOKEN, STARTED_BY};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EncodedValue, EndReason,
@@ -325,7 +325,7 @@ impl Repository {
             let refreshed = Refreshed { user, token, label, expires };
             return Ok(Exchanged { refreshed, id, lifetime, earlier, header });
         }
-        Err(Failure::unavailable(Some(Doubt::Overloaded)).into())
+        Err(Failure::unavailable(Some(UnavailableReason::Overloaded)).into())
     }
 
     /// Stores the successor, unless another request has done so since `data` was read.

@@ -7,7 +7,7 @@ use session::{Edit, EncodedValue, EndReason, SessionKey, UserName, VersionVector
 
 use crate::session::Session;
 use crate::session::failure::Failure;
-use crate::session::plan::Step;
+use crate::session::plan::SessionAction;
 use crate::session::refresh_cookie::CookieChange;
 use crate::session::refresh_token::{
     LINK, NewRefreshToken, Validity, cookie_expiry, link_to, linked_refresh_token,
@@ -89,8 +89,8 @@ impl Session {
     /// A commit has created `new`. The refresh token of the browser ends, unless it belongs to the
     /// new session too.
     pub(super) async fn end_replaced_refresh_token(&self, new: &NewSession) {
-        let is_replaced =
-            matches!(new.step, Step::SignIn { .. }) || self.working().plan.refresh_token.is_some();
+        let is_replaced = matches!(new.step, SessionAction::SignIn { .. })
+            || self.working().plan.refresh_token.is_some();
         if is_replaced
             && let Err(Failure { error, .. }) = self.end_refresh_tokens(EndReason::Rotated).await
         {

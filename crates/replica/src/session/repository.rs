@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Doubt, Lifecycle, OpenOutcome,
-    UserSession,
+    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome,
+    UnavailableReason, UserSession,
 };
 use session::{
     Edit, EndReason, NameError, Session as Data, SessionHeader, SessionKey, Time, TokenKeys,
@@ -91,7 +91,7 @@ impl Repository {
     ) -> Result<Loaded, Failure<OpenError>> {
         let loaded = self.load_any(key, version_token).await;
         let loaded = loaded
-            .map_err(|doubt| Failure { error: OpenError::Unavailable, cause: Some(doubt) })?;
+            .map_err(|reason| Failure { error: OpenError::Unavailable, cause: Some(reason) })?;
         let is_foreign = matches!(&loaded, Loaded::Session { data, .. }
             if !self.may_open(&data.attributes));
         Ok(if is_foreign { Loaded::NotFound } else { loaded })
@@ -102,12 +102,12 @@ impl Repository {
         &self,
         key: SessionKey,
         version_token: Option<VersionToken>,
-    ) -> Result<Loaded, Doubt> {
+    ) -> Result<Loaded, UnavailableReason> {
         match self.driver.open(key, version_token).await {
             OpenOutcome::Session { session, lost } => Ok(Loaded::Session { data: session, lost }),
             OpenOutcome::Ended(tombstone) => Ok(Loaded::Ended(tombstone)),
             OpenOutcome::NotFound => Ok(Loaded::NotFound),
-            OpenOutcome::Unavailable(doubt) => Err(doubt),
+            OpenOutcome::Unavailable(reason) => Err(reason),
         }
     }
 
@@ -148,7 +148,7 @@ impl Repository {
         let (header, outcome) = tokio::select! {
             biased;
             // A login outlives its request, and could displace sessions of the application's user.
-            () = self.driver.example_closed() => (None, CommitOutcome::Unavailable(Doubt::Joining)),
+            () = self.driver.example_closed() => (None, CommitOutcome::Unavailable(UnavailableReason::Joining)),
             created = self.driver.create(key, creation, edits, level) => created,
         };
         match (into_receipt(outcome), header) {
@@ -238,9 +238,9 @@ fn into_receipt(outcome: CommitOutcome) -> Result<CommitReceipt, Failure> {
         CommitOutcome::Gone => Err(CommitError::Gone(None).into()),
         CommitOutcome::Refused(error) => Err(CommitError::Refused(error).into()),
         CommitOutcome::Full => Err(CommitError::Full.into()),
-        CommitOutcome::Unavailable(doubt) => {
-            tracing::debug!("a session cannot be written: {doubt}");
-            Err(Failure::unavailable(Some(doubt)))
+        CommitOutcome::Unavailable(reason) => {
+            tracing::debug!("a session cannot be written: {reason}");
+            Err(Failure::unavailable(Some(reason)))
         }
         // Only a request for a list is answered with one.
         CommitOutcome::Unknown | CommitOutcome::Sessions(_) | CommitOutcome::Count(_) => {

@@ -2,14 +2,14 @@
 
 use std::mem::take;
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::found::Presence;
-use crate::session::plan::{Scope, Step};
+use crate::session::plan::{Scope, SessionAction};
 use crate::session::refresh_cookie::{CookieChange, Sent};
 use crate::session::refresh_token::{
     ExchangeStep, Exchanged, RefreshToken, cookie_expiry, link_to, mark_as_prolonging,
@@ -64,7 +64,7 @@ impl Session {
             // request would not know the successor.
             working.refresh_cookie.sent = Sent::Valid(token);
             working.discard();
-            working.found.doubt = Some(cause.unwrap_or(Doubt::NoAnswer));
+            working.found.unavailable = Some(cause.unwrap_or(UnavailableReason::NoAnswer));
         }
     }
 
@@ -123,7 +123,7 @@ impl Session {
         let Exchanged { refreshed, lifetime, .. } = exchanged;
         {
             let mut working = self.working();
-            working.plan.step = Step::Resume(refreshed.user.clone());
+            working.plan.step = SessionAction::Resume(refreshed.user.clone());
             working.plan.lifetime = *lifetime;
             working.plan.promised_id = Some(id);
             working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;

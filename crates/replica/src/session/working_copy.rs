@@ -6,7 +6,7 @@ mod attempt;
 mod changes;
 mod new_session;
 
-use protocol::{Ack, AckReport, Doubt, limits::EDITS_MAX};
+use protocol::{Ack, AckReport, UnavailableReason, limits::EDITS_MAX};
 use session::{
     AttributeMap, AttributeName, DeltaBody, Edit, EndReason, HybridTime, Incarnation,
     Session as Data, SessionHeader, SessionId, SessionKey, SessionLimits, Time, Timestamp,
@@ -19,7 +19,7 @@ pub(super) use self::changes::ClientChanges;
 pub(super) use self::new_session::{NewSession, OldSession};
 use crate::error::{CommitError, WriteError};
 use crate::session::found::{Found, Presence};
-use crate::session::plan::{Attributes, Plan, Scope, Step};
+use crate::session::plan::{Attributes, Plan, Scope, SessionAction};
 use crate::session::refresh_cookie::RefreshCookie;
 use crate::session::time::Lifetime;
 
@@ -54,7 +54,7 @@ pub(super) struct Done {
     /// The worst acknowledgement among the commits.
     report: Option<AckReport>,
     /// Why the last failed commit found the session unavailable.
-    pub(super) failure_cause: Option<Doubt>,
+    pub(super) failure_cause: Option<UnavailableReason>,
     /// True once the response is sent: later edits are lost unless they are saved.
     pub(super) is_answered: bool,
 }
@@ -117,9 +117,9 @@ impl WorkingCopy {
     /// The user that is signed in, or will be after the next commit.
     pub(super) fn user(&self) -> Option<&UserName> {
         match &self.plan.step {
-            Step::Keep | Step::Renew => self.stored_user(),
-            Step::SignIn { user, .. } | Step::Resume(user) => Some(user),
-            Step::SignOut => None,
+            SessionAction::Keep | SessionAction::Renew => self.stored_user(),
+            SessionAction::SignIn { user, .. } | SessionAction::Resume(user) => Some(user),
+            SessionAction::SignOut => None,
         }
     }
 
@@ -136,7 +136,7 @@ impl WorkingCopy {
     /// True if another request has just given the client a new id, and this one does not sign in or
     /// out. It must create no session: those cookies may still be on their way.
     pub(super) fn is_just_replaced(&self) -> bool {
-        self.plan.step == Step::Keep && self.found.ended() == Some(EndReason::Rotated)
+        self.plan.step == SessionAction::Keep && self.found.ended() == Some(EndReason::Rotated)
     }
 
     /// The keys of what the client has named and another request has replaced.
@@ -253,7 +253,7 @@ impl WorkingCopy {
         generate: impl FnOnce(Option<&UserName>) -> SessionId,
     ) -> SessionId {
         match self.found.id() {
-            Some(id) if self.plan.step == Step::Keep => id.clone(),
+            Some(id) if self.plan.step == SessionAction::Keep => id.clone(),
             _ => {
                 let user = self.user().cloned();
                 self.plan.promised_id.get_or_insert_with(|| generate(user.as_ref())).clone()
@@ -278,7 +278,7 @@ impl WorkingCopy {
 
     /// Replaces the data by a fresh copy and applies the planned edits to it.
     pub(super) fn rebase(&mut self, data: Data) {
-        self.found.doubt = None;
+        self.found.unavailable = None;
         self.found.seen.join(&data.version);
         self.found.context = data.version.clone();
         self.data = data;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 
 use crate::cluster::clock::wrong_clock;
 use crate::cluster::majority::MAJORITY_REMEDY;
@@ -42,37 +42,41 @@ impl Health {
         matches!(self, Self::Ready | Self::Degraded { .. })
     }
 
-    /// The health of a node with this doubt. `waits_for` is what keeps it from joining, and
-    /// `lockout` a problem of its certificate that prevents links.
-    fn in_doubt(doubt: Doubt, waits_for: Option<String>, lockout: Option<String>) -> Self {
-        let with = |detail: Option<String>| detail.map(|detail| format!("{doubt}: {detail}"));
-        match doubt {
-            Doubt::Draining => Self::Draining,
-            Doubt::Joining => {
-                Self::Starting { reason: with(waits_for).unwrap_or_else(|| doubt.to_string()) }
+    /// The health of a node that is unavailable for this cause. `waits_for` is what keeps it from
+    /// joining, and `lockout` a problem of its certificate that prevents links.
+    fn unavailable(
+        cause: UnavailableReason,
+        waits_for: Option<String>,
+        lockout: Option<String>,
+    ) -> Self {
+        let with = |detail: Option<String>| detail.map(|detail| format!("{cause}: {detail}"));
+        match cause {
+            UnavailableReason::Draining => Self::Draining,
+            UnavailableReason::Joining => {
+                Self::Starting { reason: with(waits_for).unwrap_or_else(|| cause.to_string()) }
             }
-            Doubt::WrongClock { cluster_ahead_ms, members } => {
+            UnavailableReason::WrongClock { cluster_ahead_ms, members } => {
                 Self::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) }
             }
-            Doubt::NoMajority { .. } => Self::Unhealthy {
-                reason: with(lockout).unwrap_or_else(|| format!("{doubt} {MAJORITY_REMEDY}")),
+            UnavailableReason::NoMajority { .. } => Self::Unhealthy {
+                reason: with(lockout).unwrap_or_else(|| format!("{cause} {MAJORITY_REMEDY}")),
             },
-            Doubt::Paused
-            | Doubt::CatchingUp { .. }
-            | Doubt::Logs
-            | Doubt::FirstMember
-            | Doubt::SilentMember
-            | Doubt::AbsentMember
-            | Doubt::OtherCluster
-            | Doubt::Companions
-            | Doubt::NoAnswer
-            | Doubt::UncheckedClock
-            | Doubt::Overloaded
-            | Doubt::NoCoordinator
-            | Doubt::NoSecondOwner
-            | Doubt::SkewedTimestamps
-            | Doubt::UnprovenLogouts
-            | Doubt::FailingDisk => Self::Starting { reason: doubt.to_string() },
+            UnavailableReason::Paused
+            | UnavailableReason::CatchingUp { .. }
+            | UnavailableReason::Logs
+            | UnavailableReason::FirstMember
+            | UnavailableReason::SilentMember
+            | UnavailableReason::AbsentMember
+            | UnavailableReason::OtherCluster
+            | UnavailableReason::MergingMembers
+            | UnavailableReason::NoAnswer
+            | UnavailableReason::UncheckedClock
+            | UnavailableReason::Overloaded
+            | UnavailableReason::NoCoordinator
+            | UnavailableReason::NoSecondOwner
+            | UnavailableReason::SkewedTimestamps
+            | UnavailableReason::UnprovenLogouts
+            | UnavailableReason::FailingDisk => Self::Starting { reason: cause.to_string() },
         }
     }
 
@@ -121,10 +125,10 @@ impl Replica {
         if let Some(risk) = risks.iter().find(|risk| risk.kind == RiskKind::TooSmall) {
             return Health::Unhealthy { reason: risk.message.clone() };
         }
-        if let Some(doubt) = driver.doubt() {
+        if let Some(cause) = driver.unavailable_reason() {
             let certificate = driver.endpoint.certificate_problem();
             let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
-            return Health::in_doubt(doubt, self.shared.progress().waits_for, lockout);
+            return Health::unavailable(cause, self.shared.progress().waits_for, lockout);
         }
         #[cfg(feature = "keyspace")]
         if let Some(risk) = self.shared.keyspace.risk()

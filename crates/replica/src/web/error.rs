@@ -12,7 +12,7 @@ use axum::http::header::{
 };
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use session::EditError;
 
 use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
@@ -54,7 +54,10 @@ impl Error {
 
     /// The message with its cause, if this error says that a session is unavailable and the cause
     /// is known. The error cannot carry it: its variants are released.
-    pub(super) fn with_cause(&self, doubt: impl FnOnce() -> Option<Doubt>) -> Option<String> {
+    pub(super) fn with_cause(
+        &self,
+        reason: impl FnOnce() -> Option<UnavailableReason>,
+    ) -> Option<String> {
         let what = if matches!(self, Self::Open(OpenError::Unavailable)) {
             "read"
         } else if matches!(self, Self::Commit(CommitError::Unavailable)) {
@@ -62,7 +65,7 @@ impl Error {
         } else {
             return None;
         };
-        Some(format!("the session cannot be {what} now: {}; try again", doubt()?))
+        Some(format!("the session cannot be {what} now: {}; try again", reason()?))
     }
 }
 

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use protocol::{AckReport, Doubt};
+use protocol::{AckReport, UnavailableReason};
 use tokio::sync::OnceCell;
 
 use super::connection::UpgradedSession;
@@ -239,7 +239,7 @@ impl RequestSession {
         let Some(error) = response.extensions().get::<Arc<Error>>().cloned() else {
             return response;
         };
-        let with_cause = error.with_cause(|| self.doubt());
+        let with_cause = error.with_cause(|| self.unavailable_reason());
         if let Some(message) = &with_cause {
             reword(&mut response, message.clone());
         }
@@ -255,9 +255,9 @@ impl RequestSession {
 
     /// Why the session of this request is unavailable. An error of another session, as from
     /// `end_all`, has a cause only if the whole node does not serve.
-    fn doubt(&self) -> Option<Doubt> {
-        let own = self.0.opened.get().and_then(ClientSession::doubt);
-        own.or_else(|| self.0.settings.replica.shared.driver.doubt())
+    fn unavailable_reason(&self) -> Option<UnavailableReason> {
+        let own = self.0.opened.get().and_then(ClientSession::unavailable_reason);
+        own.or_else(|| self.0.settings.replica.shared.driver.unavailable_reason())
     }
 
     fn call_on_error(&self, error: &Error, mut response: Response) -> Response {

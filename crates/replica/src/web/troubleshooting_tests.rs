@@ -1,7 +1,7 @@
 //! The troubleshooting page has the words of every cause of a 503 and of a 403.
 
 use axum::http::StatusCode;
-use protocol::Doubt;
+use protocol::UnavailableReason;
 
 use super::same_origin::RefusalCause;
 use crate::error::{CommitError, Error, OpenError};
@@ -26,14 +26,14 @@ fn assert_has_row(heading: &str, words: &str) {
 
 #[test]
 fn every_cause_of_a_503_has_a_row() {
-    let doubts = every!(Doubt:
-        SilentMember, AbsentMember, OtherCluster, Companions, Logs, NoAnswer, UncheckedClock,
+    let reasons = every!(UnavailableReason:
+        SilentMember, AbsentMember, OtherCluster, MergingMembers, Logs, NoAnswer, UncheckedClock,
         WrongClock { cluster_ahead_ms: 2_500, members: 3 }, CatchingUp { members: 2 }, Overloaded,
         FailingDisk, Joining, FirstMember, Paused, NoMajority { reached: 1, members: 3 }, Draining,
         NoCoordinator, NoSecondOwner, SkewedTimestamps, UnprovenLogouts,
     );
-    for doubt in doubts {
-        assert_has_row("A request gets 503", &doubt.to_string());
+    for reason in reasons {
+        assert_has_row("A request gets 503", &reason.to_string());
     }
     let errors: [Error; 4] = [
         OpenError::Unavailable.into(),

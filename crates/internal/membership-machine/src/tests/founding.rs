@@ -1,5 +1,5 @@
 //! What a starting node finds, and after how many seconds it founds a cluster. Tests rules
-//! lowest-name-founds (G1) and no-blind-founding (G11).
+//! lowest-name-founds (G1) and no-second-cluster (G11).
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use session::Time;
 use super::node::WithoutMajority::{Refuse, Serve};
 use super::node::{Node, Peer, cluster, local, settings};
 use crate::Answer::{Closed, SameName, Silent};
-use crate::{Answer, Found, LocalNode, LookupError, Settings};
+use crate::{Answer, LocalNode, LookupError, SearchResults, Settings};
 
 /// `cluster.return_within` of these nodes, in seconds.
 const RETURN_WITHIN: u64 = 60;
@@ -36,8 +36,8 @@ fn refused() -> Answer {
     Answer::Refused("another secret".to_owned())
 }
 
-pub(super) fn found(lookups: &[Lookup]) -> Found {
-    let mut found = Found::default();
+pub(super) fn found(lookups: &[Lookup]) -> SearchResults {
+    let mut found = SearchResults::default();
     for (number, lookup) in lookups.iter().enumerate() {
         let mut addresses = Vec::new();
         if let Lists(answers) = lookup {

@@ -2,9 +2,9 @@
 
 mod false_snapshots;
 mod founding;
+mod idle;
 mod missing;
 pub(crate) mod node;
-mod rest;
 
 use std::collections::BTreeSet;
 
@@ -247,9 +247,9 @@ fn a_node_with_sessions_is_expected_unless_it_is_absent_and_cut_off_from_the_lea
         let remove = MembershipCommand::Remove { incarnation, accept_loss: false };
         node.commit(&after(node.snapshot(), &remove));
         node.tick();
-        let doubts =
+        let waits =
             node.has(|it| matches!(it, Action::ExpectOtherCluster(time) if !time.is_zero()));
-        assert_eq!(doubts, is_expected, "{name}, reaches the leader: {reaches_leader}");
+        assert_eq!(waits, is_expected, "{name}, reaches the leader: {reaches_leader}");
     }
 }
 

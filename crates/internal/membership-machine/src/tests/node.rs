@@ -11,9 +11,9 @@ use session::{Incarnation, Time};
 use crate::inputs::millis;
 use crate::joining::join;
 use crate::{
-    Action, ClusterSnapshot, Connection, LocalNode, LocalVoter, MemberRecord, MembershipMachine,
-    NodeStatus, Observation, ProposalKind, RaftGroup, RaftId, RaftNode, RaftStatus, Settings,
-    ShardStatus, TICK, VoterStatus,
+    Action, ClusterSnapshot, LocalNode, LocalVoter, MemberRecord, MembershipMachine, NodeStatus,
+    Observation, ObservedConnection, ProposalKind, RaftGroup, RaftId, RaftNode, RaftStatus,
+    Settings, ShardStatus, TICK, VoterStatus,
 };
 
 /// The start number of every process.
@@ -136,8 +136,12 @@ impl Node {
     }
 
     fn hear_peers(&mut self) {
-        let connection =
-            Connection { start: START, is_member: true, exchanges_heartbeats: true, memory: None };
+        let connection = ObservedConnection {
+            start: START,
+            is_member: true,
+            exchanges_heartbeats: true,
+            memory: None,
+        };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         let session_time = Time(millis(self.now));
         let observed =

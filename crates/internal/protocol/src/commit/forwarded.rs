@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
 use super::departed::DepartedMembers;
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event, Ticket};
 use crate::limits::{
     FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
@@ -14,6 +13,7 @@ use crate::membership::{Member, MemberName, View};
 use crate::message::{Commit, Lifecycle};
 use crate::retry_budget::backoff_ms;
 use crate::rules::{Rule, Rules};
+use crate::unavailable::UnavailableReason;
 
 /// A commit of this process on its way to an owner.
 #[derive(Clone, Hash)]
@@ -68,7 +68,7 @@ impl OutgoingCommit {
         if self.target.is_some() {
             CommitOutcome::Unknown
         } else {
-            CommitOutcome::Unavailable(Doubt::NoCoordinator)
+            CommitOutcome::Unavailable(UnavailableReason::NoCoordinator)
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) struct Health {
     pub(super) factor: u64,
     /// When the last trouble ended or the factor last changed.
     healthy_since: Time,
-    /// Time of the last tick, or of the last one that a rest leaves out.
+    /// Time of the last tick, or of the last one that an idle period leaves out.
     ticked: Option<Time>,
     /// True while too many peers are silent at once. This counts as trouble only once; otherwise an
     /// isolated node would wait longer and longer for all others.
@@ -50,7 +50,7 @@ impl Health {
         }
     }
 
-    /// The process rests until this time.
+    /// The process idles until this time.
     pub(super) const fn expect_tick(&mut self, at: Time) {
         self.ticked = Some(at.minus(TICK_MS));
     }

@@ -307,7 +307,7 @@ impl Liveness {
     }
 
     /// Sends heartbeats and suspects silent peers. Call it every [`TICK_MS`] milliseconds, or at
-    /// the end of a [rest](Self::begin_rest).
+    /// the end of an [idle period](Self::begin_idle).
     pub fn handle_tick(&mut self, now: Time) {
         self.check_own_health(now);
         self.send_due_heartbeats(now);
@@ -327,8 +327,8 @@ impl Liveness {
     /// Call it after a tick if nothing else needs the next one soon. Returns the time by which a
     /// heartbeat, a probe or a suspicion is due, or `None` if the ticks must go on as usual. A tick
     /// at that time does not count as late.
-    // Rule idle-nodes-rest (D18).
-    pub fn begin_rest(&mut self, now: Time) -> Option<Time> {
+    // Rule idle-nodes-skip-ticks (D18).
+    pub fn begin_idle(&mut self, now: Time) -> Option<Time> {
         if self.clock != ClockState::Right {
             return None;
         }

@@ -5,7 +5,7 @@ use super::offset::OFFSET_MS_MAX;
 use super::*;
 
 mod distant;
-mod rest;
+mod idle;
 
 fn drain(liveness: &mut Liveness) -> Vec<LivenessEvent> {
     std::iter::from_fn(|| liveness.poll_event()).collect()

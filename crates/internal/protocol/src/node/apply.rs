@@ -178,8 +178,8 @@ impl Node {
     /// A session is new here.
     fn note_created(&mut self, key: SessionKey, is_own: bool, now: Time) {
         self.user_limits.note_created(&self.store, key, now);
-        let Self { reporter, store, cluster, doubts, .. } = self;
-        if let Some(event) = reporter.creation_event(store, cluster, doubts, key, now) {
+        let Self { reporter, store, cluster, outside_holders, .. } = self;
+        if let Some(event) = reporter.creation_event(store, cluster, outside_holders, key, now) {
             self.note_event(event, is_own, now);
         }
     }

@@ -13,7 +13,6 @@ use crate::commit::{
     lacks_other_owner, limits_for, may_begin, may_still_acknowledge, refusal_of, required_level,
     touched,
 };
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
 use crate::limits::FORWARD_RETRY_MS;
 use crate::message::{Commit, Lane, Lifecycle, Message};
@@ -21,6 +20,7 @@ use crate::persistence::Unrestored;
 use crate::read::{PendingRead, covers};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
+use crate::unavailable::UnavailableReason;
 use crate::users::{creates_lease, only_sets_expiry, sign_out_tombstone};
 
 impl Node {
@@ -117,11 +117,14 @@ impl Node {
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
-            (OpenOutcome::Unavailable(doubt), _) => {
-                self.answer(requester, CommitOutcome::Unavailable(*doubt));
+            (OpenOutcome::Unavailable(reason), _) => {
+                self.answer(requester, CommitOutcome::Unavailable(*reason));
             }
             (OpenOutcome::Session { .. }, _) => {
-                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoCoordinator));
+                self.answer(
+                    requester,
+                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
+                );
             }
             (OpenOutcome::Ended(_) | OpenOutcome::NotFound, _) => {
                 self.answer(requester, CommitOutcome::Gone);
@@ -133,7 +136,10 @@ impl Node {
         match (&commit.lifecycle, commit.lifecycle.header()) {
             (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
             _ if lacks_other_owner(&self.cluster, &self.options, commit) => {
-                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoSecondOwner));
+                self.answer(
+                    requester,
+                    CommitOutcome::Unavailable(UnavailableReason::NoSecondOwner),
+                );
             }
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
                 self.create(requester, commit, header.clone(), now);
@@ -156,7 +162,10 @@ impl Node {
             return self.answer(requester, CommitOutcome::Full);
         }
         if !may_begin(&header, now) {
-            return self.answer(requester, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
+            return self.answer(
+                requester,
+                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
+            );
         }
         self.clock.observe(&header.created.into());
         let mut session = Session::new(header);
@@ -284,8 +293,10 @@ impl Node {
                     && (self.memory.has_many_tombstones(&self.store)
                         || !self.unproven_ends.admit(now))
                 {
-                    return self
-                        .answer(requester, CommitOutcome::Unavailable(Doubt::UnprovenLogouts));
+                    return self.answer(
+                        requester,
+                        CommitOutcome::Unavailable(UnavailableReason::UnprovenLogouts),
+                    );
                 }
                 // The tombstone outlives every possible session.
                 let deadline = now.plus(ABSOLUTE_TIMEOUT_MS_MAX);
@@ -302,7 +313,7 @@ impl Node {
     fn ends_unknown_session(&self, commit: &Commit) -> bool {
         if commit.context.is_empty() {
             return is_logout(commit)
-                && self.doubts.unrestored >= Unrestored::Possible
+                && self.outside_holders.unrestored >= Unrestored::Possible
                 && !self.options.rules.off(Rule::LogoutOfUnrestored);
         }
         matches!(commit.lifecycle, Lifecycle::End(_))
@@ -332,7 +343,10 @@ impl Node {
         let earlier_ends = self.ends.len();
         if self.apply_local_write(delta, before, now) == ApplyOutcome::FromFuture {
             // This clock was ahead, and its stamps still are. Another owner may write.
-            return self.answer(requester, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
+            return self.answer(
+                requester,
+                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
+            );
         }
         if matches!(target, Target::End(_)) {
             self.ends.claim(earlier_ends, commit);

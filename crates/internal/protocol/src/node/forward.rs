@@ -4,13 +4,13 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, next_coordinator};
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::read::PendingRead;
 use crate::rules::Rule;
+use crate::unavailable::UnavailableReason;
 use crate::violation::Violation;
 
 /// Request number of a probe. The answer shows only that an owner is reachable.
@@ -48,7 +48,7 @@ impl Node {
             None => {
                 self.answer(
                     Requester::Local(ticket),
-                    CommitOutcome::Unavailable(Doubt::Overloaded),
+                    CommitOutcome::Unavailable(UnavailableReason::Overloaded),
                 );
             }
         }
@@ -90,11 +90,16 @@ impl Node {
             return;
         }
         if outgoing.is_too_late(now) {
-            return self.finish_forward(number, CommitOutcome::Unavailable(Doubt::NoCoordinator));
+            return self.finish_forward(
+                number,
+                CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
+            );
         }
         if self.is_creation_refused_everywhere(&outgoing.commit, now) {
-            return self
-                .finish_forward(number, CommitOutcome::Unavailable(Doubt::SkewedTimestamps));
+            return self.finish_forward(
+                number,
+                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
+            );
         }
         match next_coordinator(&self.cluster, &self.options, &self.outbox, outgoing, now) {
             Some(next) if next == self.cluster.local => {
@@ -178,7 +183,10 @@ impl Node {
                 }
                 return;
             }
-            self.finish_forward(number, CommitOutcome::Unavailable(Doubt::SilentMember));
+            self.finish_forward(
+                number,
+                CommitOutcome::Unavailable(UnavailableReason::SilentMember),
+            );
         }
     }
 
@@ -239,7 +247,7 @@ impl Node {
         match outcome {
             Some(outcome) => self.finish_forward(request, outcome),
             // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike
-            // edits that another node holds, a read can fail without leaving a doubt.
+            // edits that another node holds, a read can fail with a known outcome.
             None if outgoing.lacks_copy(now) => {
                 self.counters.forwards_refused += 1;
                 if let Some(held) = self.forwarded_commits.remove(request) {
@@ -294,7 +302,7 @@ impl Node {
             ForwardState::New if !self.cluster.can_coordinate(commit.key) => {
                 self.answer(
                     Requester::Peer(from, request),
-                    CommitOutcome::Unavailable(Doubt::NoCoordinator),
+                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
                 );
             }
             ForwardState::New => {

@@ -4,11 +4,11 @@ use session::{Incarnation, SessionKey, Time};
 
 use super::Node;
 use crate::counters::Counters;
-use crate::doubt::{Claim, Doubt};
 use crate::liveness::ClockState;
 use crate::membership::View;
 use crate::message::MemoryPressure;
 use crate::store::Store;
+use crate::unavailable::{Claim, UnavailableReason};
 
 /// How much a peer lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +65,8 @@ impl Node {
 
     /// Why a session that no reachable owner has would be unavailable now, and not lost.
     #[must_use]
-    pub fn doubt(&self, now: Time) -> Option<Doubt> {
-        self.doubts.about(Claim::SessionLost, &self.cluster, now)
+    pub fn unavailable_reason(&self, now: Time) -> Option<UnavailableReason> {
+        self.outside_holders.why_uncertain(Claim::SessionLost, &self.cluster, now)
     }
 
     /// True if sessions that no owner has may exist in the slot of `key`.
@@ -74,8 +74,11 @@ impl Node {
     #[must_use]
     pub fn expects_sessions(&self, key: SessionKey, now: Time) -> bool {
         self.cluster.reachable_newcomers().next().is_some()
-            || self.doubts.awaits_companions(&self.cluster, now)
-            || self.doubts.about(Claim::RangeComplete(key.slot()), &self.cluster, now).is_some()
+            || self.outside_holders.awaits_merging_members(&self.cluster, now)
+            || self
+                .outside_holders
+                .why_uncertain(Claim::RangeComplete(key.slot()), &self.cluster, now)
+                .is_some()
     }
 
     /// Memory pressure of this node.

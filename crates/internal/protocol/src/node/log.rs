@@ -23,7 +23,7 @@ impl Node {
     /// Sessions may yet return from a log, of this node or of another.
     // Rule unrestored-is-not-absent (J7).
     pub fn handle_unrestored(&mut self, unrestored: Unrestored) {
-        self.doubts.unrestored = unrestored;
+        self.outside_holders.unrestored = unrestored;
         self.has_restored_copies &= unrestored >= Unrestored::Awaited;
     }
 

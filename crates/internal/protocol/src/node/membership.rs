@@ -6,7 +6,6 @@ use super::Node;
 use crate::cluster::{Cluster, ViewChange};
 use crate::commit::{PendingCommits, Quorum, Requester, UnprovenEnds};
 use crate::counters::Counters;
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event};
 use crate::lanes::Lanes;
 use crate::membership::{Placement, View};
@@ -14,6 +13,7 @@ use crate::memory::Memory;
 use crate::outbox::Outbox;
 use crate::repair::{Repair, Supplier};
 use crate::retry_budget::RetryBudget;
+use crate::unavailable::UnavailableReason;
 
 impl Node {
     /// This process is a member of `view`, as `incarnation`: for the first time, after a removal,
@@ -39,7 +39,7 @@ impl Node {
         self.clock = HybridClock::resume(incarnation, &self.clock);
         self.store.forget_editions();
         self.unsynced.forget_incarnation();
-        self.doubts.handle_join(&earlier, &view);
+        self.outside_holders.handle_join(&earlier, &view);
         self.pending_reads.resume(now);
         let mut answers = self.forwarded_commits.resume(&self.options.name, &earlier, &view, now);
         answers.extend(self.take_overdue_requests(now));
@@ -74,7 +74,7 @@ impl Node {
         self.update_outbox(&before, now);
         self.replicate_to_new_owners(&before);
         self.forwarded_commits.follow(&earlier, &self.cluster.view, self.options.rules, now);
-        self.doubts.handle_view(&self.cluster.view, now);
+        self.outside_holders.handle_view(&self.cluster.view, now);
         self.restart_pending_reads();
         self.refresh_sync(now);
         self.schedule_comparisons(may_lack_data, now);
@@ -98,7 +98,7 @@ impl Node {
             for request in self.pending_reads.forget(peer) {
                 self.answer(
                     Requester::Peer(peer, request),
-                    CommitOutcome::Unavailable(Doubt::Joining),
+                    CommitOutcome::Unavailable(UnavailableReason::Joining),
                 );
             }
         }
@@ -118,7 +118,7 @@ impl Node {
     /// later do not wait again.
     // Rule absent-entries-expire (V17).
     pub fn expired_absent(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
-        self.doubts.expired_absent(&self.cluster, now)
+        self.outside_holders.expired_absent(&self.cluster, now)
     }
 
     /// The tick of a process that is not a member: its overdue requests fail.

@@ -36,7 +36,6 @@ pub use self::getters::Lag;
 use crate::cluster::Cluster;
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
-use crate::doubt::Doubts;
 use crate::ends::{Ends, SessionEnd};
 use crate::event::{Event, Ticket};
 use crate::lanes::{Lanes, barrier, is_barrier};
@@ -54,6 +53,7 @@ use crate::reporter::Reporter;
 use crate::retry_budget::RetryBudget;
 use crate::rules::Rule;
 use crate::store::Store;
+use crate::unavailable::OutsideHolders;
 use crate::unsynced::Unsynced;
 use crate::users::UserLimits;
 use crate::violation::Violation;
@@ -72,7 +72,7 @@ use crate::violation::Violation;
 /// After every `handle_*` and every command, call [`poll_event`](Self::poll_event) and
 /// [`poll_transmit`](Self::poll_transmit) until both return `None`. Call
 /// [`handle_tick`](Self::handle_tick) every [`TICK_MS`](crate::limits::TICK_MS) milliseconds,
-/// unless it [may rest](Self::may_rest). `now` must never decrease.
+/// unless it [may idle](Self::may_idle). `now` must never decrease.
 ///
 /// Messages that cannot be delivered may be dropped: deltas are extracted again, requests are
 /// repeated. [`handle_reachable`](Self::handle_reachable) makes that immediate.
@@ -85,7 +85,7 @@ pub struct Node {
     store: Store,
     /// True while the store may have restored sessions that their owners have not checked.
     has_restored_copies: bool,
-    doubts: Doubts,
+    outside_holders: OutsideHolders,
     pending_reads: PendingReads,
     forwarded_commits: ForwardedCommits,
     user_limits: UserLimits,
@@ -119,7 +119,7 @@ impl Node {
             clock: HybridClock::new(options.incarnation),
             store: Store::new(first_slot, slots, options.digest_seed, rules),
             has_restored_copies: false,
-            doubts: Doubts::default(),
+            outside_holders: OutsideHolders::default(),
             pending_reads: PendingReads::default(),
             forwarded_commits: ForwardedCommits::default(),
             user_limits: UserLimits::new(options.user_limit, options.ack_timeout_ms, rules),
@@ -201,14 +201,14 @@ impl Node {
     /// this one was founded although not all seeds answered. Each call replaces the time.
     // Rule unknown-is-not-absent (V16).
     pub const fn handle_other_cluster(&mut self, until: Time) {
-        self.doubts.other_cluster_until = until;
+        self.outside_holders.other_cluster_until = until;
     }
 
     /// This process begins or ceases to refuse writes for lack of a majority. Meanwhile it calls
     /// nothing lost, because the majority may have it.
     // Rule unknown-is-not-absent (V16).
     pub const fn handle_minority(&mut self, is_minority: bool) {
-        self.doubts.is_minority = is_minority;
+        self.outside_holders.is_minority = is_minority;
     }
 
     /// A message arrived on the connection to the process `from`.
@@ -300,14 +300,14 @@ impl Node {
     /// [`HEARTBEAT_MS`](crate::limits::HEARTBEAT_MS) away, unless another input or a command comes
     /// first. Only periodic comparisons, the cleanup of what has expired, and the end of a user's
     /// surplus sessions after a partition are then late.
-    // Rule idle-nodes-rest (D18).
+    // Rule idle-nodes-skip-ticks (D18).
     #[must_use]
-    pub fn may_rest(&self, now: Time) -> bool {
+    pub fn may_idle(&self, now: Time) -> bool {
         self.is_member()
             && self.is_synced()
             && self.cluster.view.next_layout().is_none()
             && self.is_idle()
-            && self.repair.may_rest(now)
+            && self.repair.may_idle(now)
             && !self.memory.is_short(&self.store, now)
             && !self.store.is_sweep_due(now)
             && !self.store.awaits_sync()
@@ -421,7 +421,7 @@ impl Node {
     fn poll_synced_transmit(&mut self) -> Option<Transmit> {
         let Some(journal) = self.store.log_journal() else { return self.transmits.pop_front() };
         let takes_over = self.cluster.view.next_layout().is_some()
-            || self.doubts.unrestored >= Unrestored::Awaited;
+            || self.outside_holders.unrestored >= Unrestored::Awaited;
         let rules = self.options.rules;
         self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over, rules)
     }

@@ -61,9 +61,9 @@ impl Node {
     pub(super) fn forget_everything(&mut self) {
         let earlier = std::mem::replace(self, Self::before_join(self.options.clone()));
         self.reporter.is_enabled = earlier.reporter.is_enabled;
-        self.doubts.other_cluster_until = earlier.doubts.other_cluster_until;
-        self.doubts.is_minority = earlier.doubts.is_minority;
-        self.doubts.unrestored = earlier.doubts.unrestored;
+        self.outside_holders.other_cluster_until = earlier.outside_holders.other_cluster_until;
+        self.outside_holders.is_minority = earlier.outside_holders.is_minority;
+        self.outside_holders.unrestored = earlier.outside_holders.unrestored;
     }
 }
 

@@ -8,14 +8,14 @@ use session::{
 
 use super::Node;
 use super::forward::PROBE;
-use crate::doubt::Doubt;
 use crate::event::{Event, OpenOutcome, Ticket};
 use crate::limits::RANGE_PAGE_SESSIONS_MAX;
 use crate::message::{Lane, Lifecycle, Message};
 use crate::range::{KeyRange, RangePage};
-use crate::read::{Knowledge, PendingRead, Purpose, ReadResult, first_page};
+use crate::read::{PendingRead, Purpose, ReadContext, ReadResult, first_page};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
+use crate::unavailable::UnavailableReason;
 use crate::violation::Violation;
 
 impl Node {
@@ -49,10 +49,10 @@ impl Node {
         let required = token.map(|token| token.version).unwrap_or_default();
         self.observe(&required, now);
         let time = self.cluster.clock_state.to_cluster(now);
-        if let Some(opened) = self.knowledge().open_locally(key, &required, may_expire, time) {
-            let opened = self.knowledge().unless_in_doubt(opened, may_expire, now);
+        if let Some(opened) = self.read_context().open_locally(key, &required, may_expire, time) {
+            let opened = self.read_context().unless_uncertain(opened, may_expire, now);
             // The clock is compared in a moment, so the read waits for that.
-            if !matches!(opened, OpenOutcome::Unavailable(Doubt::UncheckedClock)) {
+            if !matches!(opened, OpenOutcome::Unavailable(UnavailableReason::UncheckedClock)) {
                 return self.opened(ticket, opened);
             }
         }
@@ -78,7 +78,13 @@ impl Node {
         }
         match self.pending_reads.add(read) {
             Ok(number) => self.advance_read(number, now),
-            Err(read) => self.finish_read(*read, ReadResult::unavailable(Doubt::Overloaded), now),
+            Err(read) => {
+                self.finish_read(
+                    *read,
+                    ReadResult::unavailable(UnavailableReason::Overloaded),
+                    now,
+                );
+            }
         }
     }
 
@@ -116,7 +122,7 @@ impl Node {
         let Some(read) = self.pending_reads.get(number) else {
             return;
         };
-        if let Some(answer) = self.knowledge().evaluate(read, now) {
+        if let Some(answer) = self.read_context().evaluate(read, now) {
             if let Some(read) = self.pending_reads.remove(number) {
                 self.finish_read(read, answer, now);
             }
@@ -125,9 +131,9 @@ impl Node {
         let asks_all_owners = read.asks_all_owners
             || read.has_all_answers()
             || now.since(read.started) >= self.pending_reads.hedge_after_ms();
-        let fetch_targets = self.knowledge().fetch_targets(read, asks_all_owners, now);
+        let fetch_targets = self.read_context().fetch_targets(read, asks_all_owners, now);
         let key = read.key;
-        let have = self.knowledge().known_version(read);
+        let have = self.read_context().known_version(read);
         let Some(read) = self.pending_reads.get_mut(number) else {
             return;
         };
@@ -159,7 +165,7 @@ impl Node {
         let opened = match answer {
             ReadResult::Serve { lost } => {
                 self.counters.writes_lost += lost.len() as u64;
-                match self.knowledge().copy_for(&read) {
+                match self.read_context().copy_for(&read) {
                     Some(StateRef::Alive(session)) => {
                         OpenOutcome::Session { session: Box::new(session.clone()), lost }
                     }
@@ -179,10 +185,14 @@ impl Node {
         let is_confirmed = !opened.is_unavailable();
         match read.purpose {
             Purpose::Open(ticket) => {
-                self.opened(ticket, self.knowledge().unless_in_doubt(opened, read.may_expire, now));
+                self.opened(
+                    ticket,
+                    self.read_context().unless_uncertain(opened, read.may_expire, now),
+                );
             }
             Purpose::Range(ticket, ref range) => {
-                let page = is_confirmed.then(|| self.knowledge().combine_pages(&read, range, now));
+                let page =
+                    is_confirmed.then(|| self.read_context().combine_pages(&read, range, now));
                 self.counters.unavailable += u64::from(!is_confirmed);
                 self.events.push_back(Event::RangeRead(ticket, page));
             }
@@ -192,7 +202,7 @@ impl Node {
                 self.resume_list(requester, (**commit).clone(), &read, now);
             }
             Purpose::Commit(requester, commit) => {
-                let opened = self.knowledge().unless_in_doubt(opened, read.may_expire, now);
+                let opened = self.read_context().unless_uncertain(opened, read.may_expire, now);
                 self.resume_commit(requester, *commit, &opened, read.deadline, now);
             }
         }
@@ -205,8 +215,12 @@ impl Node {
         self.events.push_back(Event::Opened(ticket, opened));
     }
 
-    const fn knowledge(&self) -> Knowledge<'_> {
-        Knowledge { store: &self.store, cluster: &self.cluster, doubts: &self.doubts }
+    const fn read_context(&self) -> ReadContext<'_> {
+        ReadContext {
+            store: &self.store,
+            cluster: &self.cluster,
+            outside_holders: &self.outside_holders,
+        }
     }
 
     // --- messages ---

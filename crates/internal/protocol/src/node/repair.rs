@@ -5,7 +5,7 @@ use session::{Incarnation, SessionKey, Slot, Time, VersionVector};
 use super::Node;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
-use crate::repair::{RepairAction, Step, answer_root, shared_root};
+use crate::repair::{RepairAction, RoundStep, answer_root, shared_root};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, Digest, StateRef};
 use crate::users::ends_refresh_token;
@@ -19,7 +19,7 @@ impl Node {
             match due {
                 RepairAction::Start(round) => {
                     self.counters.rounds += 1;
-                    self.send_step(peer, round, Step::Root, now);
+                    self.send_step(peer, round, RoundStep::Root, now);
                 }
                 RepairAction::Repeat(round, step) => self.send_step(peer, round, step, now),
                 RepairAction::Failed => self.counters.rounds_failed += 1,
@@ -188,20 +188,20 @@ impl Node {
         }
     }
 
-    fn send_step(&mut self, peer: Incarnation, round: u64, step: Step, now: Time) {
+    fn send_step(&mut self, peer: Incarnation, round: u64, step: RoundStep, now: Time) {
         let message = match step {
-            Step::Root => {
+            RoundStep::Root => {
                 if let Some(round) = self.repair.round_mut(peer, round) {
                     round.note_local_epoch(self.cluster.view.epoch);
                 }
                 Message::Root { round, root: shared_root(&self.cluster, &self.store, peer) }
             }
-            Step::Compare(slot, after) => Message::Compare { round, slot, after },
-            Step::Need(request, keys) => {
+            RoundStep::Compare(slot, after) => Message::Compare { round, slot, after },
+            RoundStep::Need(request, keys) => {
                 let wants = keys.into_iter().map(|key| (key, self.store.version(key)));
                 Message::Need { request, wants: wants.collect() }
             }
-            Step::Complete(epoch) => {
+            RoundStep::Complete(epoch) => {
                 self.compared_with(peer, epoch, now);
                 Message::Compared { round }
             }

@@ -7,13 +7,13 @@ use session::{
 
 use super::Node;
 use crate::commit::{Displaced, Quorum, Requester, Target};
-use crate::doubt::Doubt;
 use crate::event::CommitOutcome;
 use crate::message::Commit;
 use crate::profile::AppliedLimit;
 use crate::read::{PendingRead, Purpose};
 use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
+use crate::unavailable::UnavailableReason;
 use crate::users::{
     count_sessions, ends_linked_to, ends_of_user, list_sessions, sign_out_tombstone,
 };
@@ -69,7 +69,10 @@ impl Node {
             }
             Requester::Local(ticket) => self.forward(ticket, commit, read.deadline, now),
             Requester::Peer(..) => {
-                self.answer(requester, CommitOutcome::Unavailable(Doubt::NoCoordinator));
+                self.answer(
+                    requester,
+                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
+                );
             }
         }
     }

@@ -111,7 +111,7 @@ pub struct ListId {
 
 /// How far the sessions of one stop are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum RestoreStage {
     Reading(u64),
     Spreading(u64),
 }
@@ -132,7 +132,7 @@ pub struct OwnLog {
     merged: BTreeSet<MemberName>,
     /// Counts the changes of the known processes that the members must learn from this node.
     list_version: u64,
-    step: Option<Step>,
+    step: Option<RestoreStage>,
     /// No restore begins before this time, because a file could not be read.
     retry_at: Time,
     /// When this process last took part in its cluster, or knew none.
@@ -235,15 +235,15 @@ impl OwnLog {
     #[must_use]
     pub const fn sessions_to_read(&self) -> Option<u64> {
         match self.step {
-            Some(Step::Reading(id)) => Some(id),
-            Some(Step::Spreading(_)) | None => None,
+            Some(RestoreStage::Reading(id)) => Some(id),
+            Some(RestoreStage::Spreading(_)) | None => None,
         }
     }
 
     /// True while the owners take over the sessions that the shards have got.
     #[must_use]
     pub const fn is_spreading(&self) -> bool {
-        matches!(self.step, Some(Step::Spreading(_)))
+        matches!(self.step, Some(RestoreStage::Spreading(_)))
     }
 
     /// Changes whenever the members need a new [`list`](Self::list); `None` unless the view is
@@ -303,14 +303,14 @@ impl OwnLog {
 
     /// The shards have all [sessions to read](Self::sessions_to_read), and the log has synced them.
     pub fn handle_read(&mut self, id: u64) {
-        if self.step == Some(Step::Reading(id)) {
-            self.step = Some(Step::Spreading(id));
+        if self.step == Some(RestoreStage::Reading(id)) {
+            self.step = Some(RestoreStage::Spreading(id));
         }
     }
 
     /// The shards cannot take sessions now. The restore begins again later.
     pub fn handle_interruption(&mut self) {
-        self.step.take_if(|step| matches!(step, Step::Reading(_)));
+        self.step.take_if(|step| matches!(step, RestoreStage::Reading(_)));
     }
 
     /// The disk has failed to read the sessions. They stay set aside, for another attempt.
@@ -331,7 +331,7 @@ impl OwnLog {
             self.note_redundancy(observed);
             self.forget_old(now);
         }
-        if let Some(Step::Spreading(id)) = self.step.filter(|_| observed.has_spread) {
+        if let Some(RestoreStage::Spreading(id)) = self.step.filter(|_| observed.has_spread) {
             let stops = self.summary.stops.iter_mut();
             stops.filter(|stop| stop.id() == id).for_each(|stop| stop.sessions = 0);
             self.step = None;
@@ -341,7 +341,8 @@ impl OwnLog {
         if is_informed {
             self.note_superseded();
             self.give_up_where_allowed(observed);
-            self.step = self.step.or_else(|| self.next_restore(observed).map(Step::Reading));
+            self.step =
+                self.step.or_else(|| self.next_restore(observed).map(RestoreStage::Reading));
         }
         let mut stops = std::mem::take(&mut self.summary.stops);
         stops.retain(|stop| stop.sessions > 0 || !self.awaited(stop, now).is_empty());
@@ -411,7 +412,7 @@ impl OwnLog {
     }
 
     fn is_under_way(&self, stop: &Stop) -> bool {
-        matches!(self.step, Some(Step::Reading(id) | Step::Spreading(id)) if id == stop.id())
+        matches!(self.step, Some(RestoreStage::Reading(id) | RestoreStage::Spreading(id)) if id == stop.id())
     }
 
     fn note_superseded(&mut self) {

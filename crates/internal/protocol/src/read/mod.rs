@@ -8,20 +8,20 @@ mod sources;
 use session::{Session, SessionKey, SessionState, Time, VersionVector};
 
 use crate::cluster::Cluster;
-use crate::doubt::{Claim, Doubt, Doubts};
 use crate::event::OpenOutcome;
 use crate::liveness::ClockState;
 use crate::rules::{Rule, Rules};
 use crate::store::{StateRef, Store};
+use crate::unavailable::{Claim, OutsideHolders, UnavailableReason};
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
 pub(crate) use range::first_page;
 
 /// What a shard knows, as far as reads depend on it. Its methods only decide.
 #[derive(Clone, Copy)]
-pub(crate) struct Knowledge<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(crate) store: &'a Store,
     pub(crate) cluster: &'a Cluster,
-    pub(crate) doubts: &'a Doubts,
+    pub(crate) outside_holders: &'a OutsideHolders,
 }
 
 /// Result of a pending read.
@@ -34,7 +34,7 @@ pub(crate) enum ReadResult {
     Final(OpenOutcome),
 }
 
-impl Knowledge<'_> {
+impl ReadContext<'_> {
     /// The answer from the local copy alone, if it is good enough.
     // Rules read-covers-token (K2), confirm-idle (E1), confirm-absence (N1).
     pub(crate) fn open_locally(
@@ -77,7 +77,8 @@ impl Knowledge<'_> {
     pub(crate) fn evaluate(&self, read: &PendingRead, now: Time) -> Option<ReadResult> {
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
-            || !self.doubts.is_minority && self.cluster.has_only_dead_owners(read.key.slot(), now)
+            || !self.outside_holders.is_minority
+                && self.cluster.has_only_dead_owners(read.key.slot(), now)
             || self.cluster.rules.off(Rule::OnlyAuthoritativeDeny);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let all_answered = self.has_all_answers_for(read, now);
@@ -99,8 +100,8 @@ impl Knowledge<'_> {
             }
             None if confirmed && all_answered && read.may_expire.is_some() => {
                 self.await_writers(read, &read.required, now).unwrap_or_else(|| {
-                    let doubt = self.doubt(Claim::SessionLost, now);
-                    let opened = doubt.map_or(OpenOutcome::NotFound, OpenOutcome::Unavailable);
+                    let reason = self.why_uncertain(Claim::SessionLost, now);
+                    let opened = reason.map_or(OpenOutcome::NotFound, OpenOutcome::Unavailable);
                     Some(ReadResult::Final(opened))
                 })
             }
@@ -122,7 +123,7 @@ impl Knowledge<'_> {
 
     /// Returns `opened`, unless it denies a session and this node may be wrong in that.
     /// `may_expire` comes from the token.
-    pub(crate) fn unless_in_doubt(
+    pub(crate) fn unless_uncertain(
         &self,
         opened: OpenOutcome,
         may_expire: Option<Time>,
@@ -132,7 +133,7 @@ impl Knowledge<'_> {
             return opened;
         }
         let claim = if may_expire.is_some() { Claim::Expired } else { Claim::NoSuchSession };
-        self.doubt(claim, now).map_or(opened, OpenOutcome::Unavailable)
+        self.why_uncertain(claim, now).map_or(opened, OpenOutcome::Unavailable)
     }
 
     /// The known copy for a pending read: an owner's own, else what other nodes have sent.
@@ -194,34 +195,34 @@ impl Knowledge<'_> {
             return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
         if !idle {
-            let doubt = self.doubt(Claim::WritesLost(&lost), now);
-            return Some(doubt.map_or(ReadResult::Serve { lost }, ReadResult::unavailable));
+            let reason = self.why_uncertain(Claim::WritesLost(&lost), now);
+            return Some(reason.map_or(ReadResult::Serve { lost }, ReadResult::unavailable));
         }
         // According to its token, the session may have been used on a node that cannot be asked.
         let may_live = read.may_expire.is_some_and(|time| time >= now);
-        let doubt = self.doubt(Claim::SessionLost, now).filter(|_| may_live);
-        Some(doubt.map_or(ReadResult::Idle, ReadResult::unavailable))
+        let reason = self.why_uncertain(Claim::SessionLost, now).filter(|_| may_live);
+        Some(reason.map_or(ReadResult::Idle, ReadResult::unavailable))
     }
 
     /// Why a read has not got the answers that it needs.
-    fn why_unfinished(&self, read: &PendingRead, now: Time) -> Doubt {
+    fn why_unfinished(&self, read: &PendingRead, now: Time) -> UnavailableReason {
         if self.cluster.is_catching_up_with(read.key) {
-            return Doubt::CatchingUp { members: self.cluster.sync_pending() };
+            return UnavailableReason::CatchingUp { members: self.cluster.sync_pending() };
         }
-        if self.doubts.awaits_companions(self.cluster, now) {
-            return Doubt::Companions;
+        if self.outside_holders.awaits_merging_members(self.cluster, now) {
+            return UnavailableReason::MergingMembers;
         }
-        self.doubt(Claim::SessionLost, now).unwrap_or(Doubt::NoAnswer)
+        self.why_uncertain(Claim::SessionLost, now).unwrap_or(UnavailableReason::NoAnswer)
     }
 
-    fn doubt(&self, claim: Claim<'_>, now: Time) -> Option<Doubt> {
-        self.doubts.about(claim, self.cluster, now)
+    fn why_uncertain(&self, claim: Claim<'_>, now: Time) -> Option<UnavailableReason> {
+        self.outside_holders.why_uncertain(claim, self.cluster, now)
     }
 }
 
 impl ReadResult {
-    pub(crate) const fn unavailable(doubt: Doubt) -> Self {
-        Self::Final(OpenOutcome::Unavailable(doubt))
+    pub(crate) const fn unavailable(reason: UnavailableReason) -> Self {
+        Self::Final(OpenOutcome::Unavailable(reason))
     }
 }
 

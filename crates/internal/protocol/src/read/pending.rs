@@ -8,7 +8,6 @@ use session::{
 };
 
 use crate::commit::Requester;
-use crate::doubt::Doubt;
 use crate::event::{CommitOutcome, Event, OpenOutcome, Ticket};
 use crate::limits::{
     FETCH_RETRY_MS, HEDGE_AFTER_MS_MIN, PENDING_READS_FOR_PEERS_MAX, PENDING_READS_MAX,
@@ -17,6 +16,7 @@ use crate::limits::{
 use crate::message::Commit;
 use crate::range::{KeyRange, RangePage};
 use crate::retry_budget::backoff_ms;
+use crate::unavailable::UnavailableReason;
 
 /// What to do once the copy is good enough.
 #[derive(Clone, Debug, Hash)]
@@ -281,12 +281,13 @@ impl PendingReads {
         over.retain(|number| self.waiting[number].deadline <= now);
         let answer = |read: PendingRead| match read.purpose {
             Purpose::Open(ticket) => {
-                Some(Event::Opened(ticket, OpenOutcome::Unavailable(Doubt::Joining)))
+                Some(Event::Opened(ticket, OpenOutcome::Unavailable(UnavailableReason::Joining)))
             }
             Purpose::Range(ticket, _) => Some(Event::RangeRead(ticket, None)),
-            Purpose::Commit(Requester::Local(ticket), _) => {
-                Some(Event::Committed(ticket, CommitOutcome::Unavailable(Doubt::Joining)))
-            }
+            Purpose::Commit(Requester::Local(ticket), _) => Some(Event::Committed(
+                ticket,
+                CommitOutcome::Unavailable(UnavailableReason::Joining),
+            )),
             Purpose::Commit(Requester::Peer(..), _) => None,
         };
         over.into_iter().filter_map(|number| self.remove(number)).filter_map(answer).collect()

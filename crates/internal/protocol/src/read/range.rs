@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use session::reserved::NAMESPACE;
 use session::{Incarnation, Session, SessionKey, Time};
 
-use super::{Knowledge, PendingRead};
-use crate::doubt::Claim;
+use super::{PendingRead, ReadContext};
 use crate::limits::{RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX};
 use crate::range::{KeyRange, RangePage};
 use crate::store::{StateRef, Store};
+use crate::unavailable::Claim;
 
-impl Knowledge<'_> {
+impl ReadContext<'_> {
     /// Combines the pages of a read that has all the answers it needs.
     // Rule range-reads (N5).
     pub(crate) fn combine_pages(
@@ -47,7 +47,7 @@ impl Knowledge<'_> {
         for (key, _) in &sessions {
             unconfirmed.remove(key);
         }
-        let may_lack = self.doubt(Claim::RangeComplete(slot), now).is_some();
+        let may_lack = self.why_uncertain(Claim::RangeComplete(slot), now).is_some();
         RangePage { sessions, unconfirmed: Vec::from_iter(unconfirmed), next, may_lack }
     }
 }

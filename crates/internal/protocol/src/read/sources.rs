@@ -2,13 +2,13 @@
 
 use session::{HybridTime, Incarnation, Time, VersionVector};
 
-use super::{Knowledge, PendingRead, ReadResult};
-use crate::doubt::Doubt;
+use super::{PendingRead, ReadContext, ReadResult};
 use crate::limits::RECONNECT_GRACE_MS;
 use crate::rules::Rule;
 use crate::store::StateRef;
+use crate::unavailable::UnavailableReason;
 
-impl Knowledge<'_> {
+impl ReadContext<'_> {
     /// Rule read-covers-token (K2): first the primary and missing writers, then all owners.
     pub(crate) fn fetch_targets(
         &self,
@@ -56,7 +56,9 @@ impl Knowledge<'_> {
     ) -> Option<Option<ReadResult>> {
         let may_have_joined =
             |(incarnation, hlc)| self.cluster.may_have_joined(incarnation, hlc, now);
-        if missing.iter().any(may_have_joined) || self.doubts.awaits_companions(self.cluster, now) {
+        if missing.iter().any(may_have_joined)
+            || self.outside_holders.awaits_merging_members(self.cluster, now)
+        {
             return Some(None);
         }
         let is_absent = |writer: Incarnation| {
@@ -76,7 +78,8 @@ impl Knowledge<'_> {
         let writers: Vec<Incarnation> = writers.filter(may_have).collect();
         let silent = !writers.iter().any(|incarnation| self.cluster.is_reachable(*incarnation));
         let cannot_complete = silent && self.has_waited_for_reconnect(read, now);
-        let failure = cannot_complete.then_some(ReadResult::unavailable(Doubt::SilentMember));
+        let failure =
+            cannot_complete.then_some(ReadResult::unavailable(UnavailableReason::SilentMember));
         (!writers.is_empty()).then_some(failure)
     }
 
@@ -89,7 +92,8 @@ impl Knowledge<'_> {
         let have_answered =
             self.cluster.reachable_newcomers().all(|newcomer| read.has_answered(newcomer));
         let has_waited = read.peer().is_some() || now.since(read.started) >= RECONNECT_GRACE_MS;
-        !self.doubts.awaits_companions(self.cluster, now) && (have_answered || has_waited)
+        !self.outside_holders.awaits_merging_members(self.cluster, now)
+            && (have_answered || has_waited)
     }
 
     /// True if every node that may hold the session has answered, reachable or not, heard of or
@@ -147,6 +151,6 @@ impl Knowledge<'_> {
                 || self.cluster.may_have_joined(writer, hlc, now)
         };
         self.missing_writes(read).iter().any(may_answer)
-            || self.doubts.awaits_companions(self.cluster, now)
+            || self.outside_holders.awaits_merging_members(self.cluster, now)
     }
 }

@@ -5,4 +5,4 @@ mod budget;
 mod rounds;
 
 pub(crate) use answers::{Supplier, answer_root, shared_root};
-pub(crate) use rounds::{Repair, RepairAction, Step};
+pub(crate) use rounds::{Repair, RepairAction, RoundStep};

@@ -20,7 +20,7 @@ use crate::store::{Digest, Store};
 
 /// Next step of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Step {
+pub(crate) enum RoundStep {
     /// Send the digest of this node's data, and ask what differs.
     Root,
     /// Request the list of a slot.
@@ -130,14 +130,14 @@ impl Round {
     }
 
     /// Repeats the lost requests. `is_lost` judges an overdue request by the time when it was sent.
-    fn repeat(&mut self, now: Time, mut is_lost: impl FnMut(Time) -> bool) -> Vec<Step> {
+    fn repeat(&mut self, now: Time, mut is_lost: impl FnMut(Time) -> bool) -> Vec<RoundStep> {
         let mut is_due = |asked: SentRequest| self.is_overdue(asked, now) && is_lost(asked.at);
         if !self.answered {
             if !is_due(self.root) {
                 return Vec::new();
             }
             self.root = self.note_sent(now);
-            return vec![Step::Root];
+            return vec![RoundStep::Root];
         }
         let lists = self.listing.iter().filter(|(_, asked)| is_due(**asked));
         let lists: Vec<_> = lists.map(|(list, _)| *list).collect();
@@ -147,11 +147,11 @@ impl Round {
         for list in lists {
             let asked = self.note_sent(now);
             self.listing.insert(list, asked);
-            steps.push(Step::Compare(list.0, list.1));
+            steps.push(RoundStep::Compare(list.0, list.1));
         }
         for (number, keys) in needs {
             let asked = self.note_sent(now);
-            steps.push(Step::Need(number, keys.keys().copied().collect()));
+            steps.push(RoundStep::Need(number, keys.keys().copied().collect()));
             self.needs.insert(number, (keys, asked));
         }
         steps
@@ -224,7 +224,7 @@ impl Round {
     }
 
     /// The next step. What another peer has sent meanwhile is not requested again.
-    fn next(&mut self, requests: &mut u64, store: &Store, now: Time) -> Option<Step> {
+    fn next(&mut self, requests: &mut u64, store: &Store, now: Time) -> Option<RoundStep> {
         if !self.answered {
             return None;
         }
@@ -232,7 +232,7 @@ impl Round {
             let keys = self.next_keys(store);
             if !keys.is_empty() {
                 *requests += 1;
-                let step = Step::Need(*requests, keys.keys().copied().collect());
+                let step = RoundStep::Need(*requests, keys.keys().copied().collect());
                 let asked = self.note_sent(now);
                 self.needs.insert(*requests, (keys, asked));
                 return Some(step);
@@ -244,11 +244,11 @@ impl Round {
         {
             let asked = self.note_sent(now);
             self.listing.insert((slot, after), asked);
-            return Some(Step::Compare(slot, after));
+            return Some(RoundStep::Compare(slot, after));
         }
         let is_listed = self.todo.is_empty() && self.rest.is_empty() && self.listing.is_empty();
         let is_complete = is_listed && self.wants.is_empty() && self.needs.is_empty();
-        is_complete.then_some(Step::Complete(self.epoch))
+        is_complete.then_some(RoundStep::Complete(self.epoch))
     }
 }
 
@@ -282,7 +282,7 @@ pub(crate) enum RepairAction {
     /// Start a comparison with this number.
     Start(u64),
     /// Repeat a request of this comparison.
-    Repeat(u64, Step),
+    Repeat(u64, RoundStep),
     /// The comparison has failed.
     Failed,
 }
@@ -337,7 +337,7 @@ impl Repair {
     }
 
     /// True if no comparison runs or is due, and the next one may start a heartbeat late.
-    pub(crate) fn may_rest(&self, now: Time) -> bool {
+    pub(crate) fn may_idle(&self, now: Time) -> bool {
         self.interval_ms / 5 >= HEARTBEAT_MS
             && self.peers.values().all(|peer| peer.round.is_none() && peer.next_at > now)
     }
@@ -395,12 +395,12 @@ impl Repair {
         peer: Incarnation,
         store: &Store,
         now: Time,
-    ) -> Option<(u64, Step)> {
+    ) -> Option<(u64, RoundStep)> {
         let repair = self.peers.get_mut(&peer)?;
         let round = repair.round.as_mut()?;
         let number = round.number;
         let step = round.next(&mut self.requests, store, now)?;
-        if matches!(step, Step::Complete(_)) {
+        if matches!(step, RoundStep::Complete(_)) {
             repair.round = None;
         }
         Some((number, step))

@@ -1,6 +1,6 @@
 //! Nodes with wrong clocks: by a minute, or by more than the idle timeout.
 
-use protocol::{ClockState, Doubt, Message, Node, OpenOutcome};
+use protocol::{ClockState, Message, Node, OpenOutcome, UnavailableReason};
 use session::Edit;
 
 use crate::support::{IDLE_MS, LIFE_MS, Net, REQUEST_MS, is_forward, key, name, set};
@@ -94,7 +94,7 @@ fn a_login_that_every_owner_would_refuse_fails_at_once() {
     let creation = net.creation(1, key(1), vec![set("register", "x")]);
     assert_eq!(
         net.try_commit(1, creation),
-        protocol::CommitOutcome::Unavailable(Doubt::SkewedTimestamps)
+        protocol::CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps)
     );
     assert_eq!(net.now, begin);
 }

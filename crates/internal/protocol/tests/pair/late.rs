@@ -2,7 +2,8 @@
 
 use protocol::limits::NEWCOMER_MS;
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, Doubt, Envelope, Message, OpenOutcome, Ticket,
+    Ack, AckReport, Commit, CommitOutcome, Envelope, Message, OpenOutcome, Ticket,
+    UnavailableReason,
 };
 use session::{HybridTime, Incarnation, SessionKey, Time, Timestamp, VersionVector};
 
@@ -173,7 +174,7 @@ fn a_session_is_not_denied_without_the_writer_that_the_token_names() {
     net.run_ms(3_000);
     assert_eq!(
         net.open(1, key, Some(seen)),
-        OpenOutcome::Unavailable(Doubt::SilentMember),
+        OpenOutcome::Unavailable(UnavailableReason::SilentMember),
         "c is silent"
     );
     net.reconnect();
@@ -238,7 +239,10 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
         VersionVector::from(Timestamp { hlc: HybridTime::at(at), incarnation: Incarnation(999) })
     };
     let just_now = unknown(net.now.minus(NEWCOMER_MS - 10_000));
-    assert_eq!(net.open(1, key(1), Some(just_now)), OpenOutcome::Unavailable(Doubt::NoAnswer));
+    assert_eq!(
+        net.open(1, key(1), Some(just_now)),
+        OpenOutcome::Unavailable(UnavailableReason::NoAnswer)
+    );
     let long_ago = unknown(net.now.minus(NEWCOMER_MS));
     assert_eq!(net.open(1, key(1), Some(long_ago.clone())), OpenOutcome::NotFound);
     net.create(0, key(1));
@@ -253,7 +257,7 @@ fn a_writer_unknown_for_long_is_not_waited_for() {
     net.run_ms(600);
     assert_eq!(
         net.open(1, key(2), Some(long_ago)),
-        OpenOutcome::Unavailable(Doubt::NoAnswer),
+        OpenOutcome::Unavailable(UnavailableReason::NoAnswer),
         "b's view is too old"
     );
 }

@@ -2,7 +2,9 @@
 
 use protocol::limits::{SYNC_WAIT_MS, TICK_MS};
 use protocol::persistence::Unrestored;
-use protocol::{Ack, Commit, CommitOutcome, Doubt, Lifecycle, Message, OpenOutcome, Ticket};
+use protocol::{
+    Ack, Commit, CommitOutcome, Lifecycle, Message, OpenOutcome, Ticket, UnavailableReason,
+};
 use session::reserved::REFRESH_TOKEN;
 use session::{Edit, EndReason, Time, VersionVector};
 
@@ -140,7 +142,7 @@ fn bound_sync_wait_ms() {
     assert_eq!(net.hosts[0].committed[&logout], CommitOutcome::Unknown);
     assert_eq!(
         net.open(0, key(1), None),
-        OpenOutcome::Unavailable(Doubt::FailingDisk),
+        OpenOutcome::Unavailable(UnavailableReason::FailingDisk),
         "a second logout must fail too"
     );
     let write: Commit = net.edits(0, key(2), vec![set("theme", "blue")]);
@@ -167,7 +169,7 @@ fn the_answer_to_a_logout_outlasts_the_removal_of_its_node() {
 fn without_a_token_a_session_is_unavailable_only_while_the_cluster_needs_the_logs() {
     let mut net = Net::synced(1);
     for (unrestored, opened) in [
-        (Unrestored::Needed, OpenOutcome::Unavailable(Doubt::Logs)),
+        (Unrestored::Needed, OpenOutcome::Unavailable(UnavailableReason::Logs)),
         (Unrestored::Awaited, OpenOutcome::NotFound),
     ] {
         net.node_mut(0).handle_unrestored(unrestored);

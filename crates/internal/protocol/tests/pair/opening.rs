@@ -1,7 +1,7 @@
 //! Opening sessions: which copy a request gets, and when a session is reported as missing.
 
 use protocol::limits::{FETCH_RETRY_MS, HEDGE_AFTER_MS_MIN, TICK_MS};
-use protocol::{Ack, Doubt, Message, Node, OpenOutcome};
+use protocol::{Ack, Message, Node, OpenOutcome, UnavailableReason};
 use session::{VersionToken, VersionVector};
 
 use crate::support::{Net, REQUEST_MS, is_deltas, is_repair, key, set};
@@ -74,7 +74,7 @@ fn a_write_whose_writer_is_silent_is_not_given_up() {
     let (mut net, seen) = written_at_a_alone(3);
     net.isolate(0);
     let opened = net.open(1, key(1), Some(seen));
-    assert_eq!(opened, OpenOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(opened, OpenOutcome::Unavailable(UnavailableReason::SilentMember));
     assert_eq!(net.node(1).counters().writes_lost, 0);
 }
 
@@ -108,7 +108,7 @@ fn an_unsynced_node_asks_others_before_it_denies_a_session() {
     for number in [1, 2] {
         assert_eq!(
             net.open(1, key(number), None),
-            OpenOutcome::Unavailable(Doubt::CatchingUp { members: 1 })
+            OpenOutcome::Unavailable(UnavailableReason::CatchingUp { members: 1 })
         );
     }
     net.lose(is_repair);
@@ -130,7 +130,7 @@ fn with_a_token_every_owner_must_deny_a_session() {
     net.run_ms(10);
     assert_eq!(
         net.open(2, key(2), Some(seen.clone())),
-        OpenOutcome::Unavailable(Doubt::SilentMember),
+        OpenOutcome::Unavailable(UnavailableReason::SilentMember),
         "a might know"
     );
     net.start(0);
@@ -274,6 +274,9 @@ fn an_open_is_answered_by_its_deadline() {
     let b = net.incarnation(1);
     net.lose(move |e| e.to == b);
     let before = net.now;
-    assert_eq!(net.open(1, key(1), Some(seen)), OpenOutcome::Unavailable(Doubt::NoAnswer));
+    assert_eq!(
+        net.open(1, key(1), Some(seen)),
+        OpenOutcome::Unavailable(UnavailableReason::NoAnswer)
+    );
     assert!(net.now.since(before) <= REQUEST_MS + TICK_MS);
 }

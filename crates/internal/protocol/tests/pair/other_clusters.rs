@@ -1,7 +1,9 @@
 //! Sessions that no member has, but another cluster may.
 
 use protocol::limits::{EPOCHS_AHEAD_MAX, RETURN_WITHIN_MS};
-use protocol::{Ack, CommandError, Commit, CommitOutcome, Doubt, MembershipCommand, OpenOutcome};
+use protocol::{
+    Ack, CommandError, Commit, CommitOutcome, MembershipCommand, OpenOutcome, UnavailableReason,
+};
 use session::{HybridTime, Incarnation, Timestamp, VersionVector};
 
 use crate::support::{Net, is_repair, key};
@@ -28,7 +30,7 @@ fn bound_epochs_ahead_max() {
     let near = written_ahead(&net, EPOCHS_AHEAD_MAX - 1);
     assert_eq!(
         net.open(0, key(1), Some(near)),
-        OpenOutcome::Unavailable(Doubt::NoAnswer),
+        OpenOutcome::Unavailable(UnavailableReason::NoAnswer),
         "it may have joined"
     );
 }
@@ -41,7 +43,7 @@ fn a_session_is_not_denied_while_another_cluster_may_hold_it() {
     see_other_cluster(&mut net, 1_000);
     assert_eq!(
         net.open(0, key(1), Some(seen.clone())),
-        OpenOutcome::Unavailable(Doubt::OtherCluster)
+        OpenOutcome::Unavailable(UnavailableReason::OtherCluster)
     );
     assert_eq!(net.open(0, key(1), None), OpenOutcome::NotFound, "nothing shows that it exists");
     net.run_ms(1_000);
@@ -57,7 +59,7 @@ fn a_write_is_not_lost_while_another_cluster_may_hold_it() {
     see_other_cluster(&mut net, 1_000);
     assert_eq!(
         net.open(0, key(1), Some(seen.clone())),
-        OpenOutcome::Unavailable(Doubt::OtherCluster)
+        OpenOutcome::Unavailable(UnavailableReason::OtherCluster)
     );
     net.run_ms(1_000);
     let opened = net.open(0, key(1), Some(seen.clone()));

@@ -1,7 +1,7 @@
 //! Edits that this node may not stamp, and sessions that a node may have forgotten.
 
 use protocol::limits::RECONNECT_GRACE_MS;
-use protocol::{CommitOutcome, Doubt};
+use protocol::{CommitOutcome, UnavailableReason};
 use session::Edit;
 
 use crate::support::{Net, key, key_in, name};
@@ -44,7 +44,10 @@ fn an_isolated_node_with_a_wrong_clock_is_soon_unavailable() {
     net.isolate(1);
     net.run_ms(2_500);
     let (outcome, took) = outcome_of_add(&mut net, 1);
-    assert_eq!(outcome, CommitOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(outcome, CommitOutcome::Unavailable(UnavailableReason::SilentMember));
     assert!((1..RECONNECT_GRACE_MS).contains(&took), "the others were just suspected: {took} ms");
-    assert_eq!(outcome_of_add(&mut net, 1), (CommitOutcome::Unavailable(Doubt::SilentMember), 0));
+    assert_eq!(
+        outcome_of_add(&mut net, 1),
+        (CommitOutcome::Unavailable(UnavailableReason::SilentMember), 0)
+    );
 }

@@ -1,8 +1,9 @@
 //! A process that is removed, or moves to another cluster, fails none of its requests.
 
-use protocol::limits::{COMPANIONS_MS, FORWARD_HOLD_MS, TICK_MS};
+use protocol::limits::{FORWARD_HOLD_MS, MERGING_MEMBERS_MS, TICK_MS};
 use protocol::{
-    Ack, Commit, CommitOutcome, Doubt, Event, MembershipCommand, Message, OpenOutcome, Ticket,
+    Ack, Commit, CommitOutcome, Event, MembershipCommand, Message, OpenOutcome, Ticket,
+    UnavailableReason,
 };
 use session::{Edit, SessionKey, VersionVector};
 
@@ -32,7 +33,7 @@ fn visits(net: &Net, key: SessionKey) -> i64 {
 }
 
 /// Host 1 begins a generation without the others.
-fn outbid(net: &mut Net) {
+fn supersede(net: &mut Net) {
     let survivors = [net.incarnation(1)].into();
     net.decide(MembershipCommand::Recover { generation: 2, survivors }).expect("a member");
 }
@@ -58,7 +59,7 @@ fn a_forwarded_write_outlasts_a_merge() {
     for is_lost in [is_request, is_answer] {
         for order in [[0, 2], [2, 0]] {
             let (mut net, key, ticket) = with_forwarded_addition(is_lost);
-            outbid(&mut net);
+            supersede(&mut net);
             net.lose_nothing();
             for host in order {
                 net.rejoin(host);
@@ -113,7 +114,7 @@ fn with_held_addition() -> (Net, SessionKey, Ticket) {
 fn bound_forward_hold_ms() {
     let (mut net, key, ticket) = with_held_addition();
     net.lose(|_| true);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(Doubt::NoAnswer));
+    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(UnavailableReason::NoAnswer));
     assert_eq!(net.counter(0, key, "visits"), 0);
 }
 
@@ -139,7 +140,7 @@ fn a_write_is_not_offered_again_and_again_to_an_owner_without_the_copy() {
     let outcome = net.try_commit(2, net.edits(1, key, vec![Edit::Add(name("visits"), 1)]));
     assert_eq!(
         (outcome, net.count(is_forward) - before),
-        (CommitOutcome::Unavailable(Doubt::SilentMember), 2)
+        (CommitOutcome::Unavailable(UnavailableReason::SilentMember), 2)
     );
 }
 
@@ -152,7 +153,10 @@ fn a_write_that_has_waited_is_not_forwarded_at_the_last_moment() {
     net.run_ms(REQUEST_MS - 4 * TICK_MS);
     net.lose(|envelope| is_answer(&envelope.message));
     net.rejoin(2);
-    assert_eq!(net.outcome(2, ticket), CommitOutcome::Unavailable(Doubt::NoCoordinator));
+    assert_eq!(
+        net.outcome(2, ticket),
+        CommitOutcome::Unavailable(UnavailableReason::NoCoordinator)
+    );
 }
 
 /// Tests rule requests-outlast-removal (V15).
@@ -170,17 +174,17 @@ fn requests_fail_at_their_deadline_if_the_process_does_not_return() {
     assert_eq!(events_at(net.now), []);
     let answers = [
         Event::Committed(sent, CommitOutcome::Unknown),
-        Event::Committed(unsent, CommitOutcome::Unavailable(Doubt::NoCoordinator)),
-        Event::Opened(read, OpenOutcome::Unavailable(Doubt::Joining)),
+        Event::Committed(unsent, CommitOutcome::Unavailable(UnavailableReason::NoCoordinator)),
+        Event::Opened(read, OpenOutcome::Unavailable(UnavailableReason::Joining)),
     ];
     assert_eq!(events_at(net.now.plus(REQUEST_MS)), answers);
 }
 
 /// Host 2 has moved to the next generation. Host 0, with the only copy of a session, has not yet.
-fn with_late_companion() -> (Net, SessionKey, VersionVector) {
+fn with_late_merging_member() -> (Net, SessionKey, VersionVector) {
     let (mut net, key) = Net::owned_by(3, 1, &[0]);
     let seen = net.version(0, key);
-    outbid(&mut net);
+    supersede(&mut net);
     net.rejoin(2);
     (net, key, seen)
 }
@@ -188,7 +192,7 @@ fn with_late_companion() -> (Net, SessionKey, VersionVector) {
 /// Tests rule requests-outlast-removal (V15): with and without a token.
 #[test]
 fn a_read_waits_for_the_rest_of_the_previous_cluster() {
-    let (mut net, key, seen) = with_late_companion();
+    let (mut net, key, seen) = with_late_merging_member();
     let tickets = [Some(seen), None].map(|seen| net.ask_open(2, key, seen));
     net.run_ms(1_500);
     net.rejoin(0);
@@ -199,11 +203,14 @@ fn a_read_waits_for_the_rest_of_the_previous_cluster() {
 }
 
 #[test]
-fn bound_companions_ms() {
-    let (mut net, key, seen) = with_late_companion();
+fn bound_merging_members_ms() {
+    let (mut net, key, seen) = with_late_merging_member();
     let began = net.now;
-    assert_eq!(net.open(2, key, Some(seen)), OpenOutcome::Unavailable(Doubt::AbsentMember));
-    assert!(net.now.since(began).abs_diff(COMPANIONS_MS) <= TICK_MS);
+    assert_eq!(
+        net.open(2, key, Some(seen)),
+        OpenOutcome::Unavailable(UnavailableReason::AbsentMember)
+    );
+    assert!(net.now.since(began).abs_diff(MERGING_MEMBERS_MS) <= TICK_MS);
 }
 
 /// Tests rule peer-violation (V10): in another view, the same process has another incarnation.

@@ -1,6 +1,8 @@
 //! Removal of members together with their data: only what is lost is reported as lost.
 
-use protocol::{Ack, CommitOutcome, Doubt, MembershipCommand, Message, OpenOutcome, View};
+use protocol::{
+    Ack, CommitOutcome, MembershipCommand, Message, OpenOutcome, UnavailableReason, View,
+};
 
 use super::views::{fill, holders, is_authoritative_for_all, keys};
 use crate::support::{Net, is_repair, key, set};
@@ -22,7 +24,7 @@ fn the_removal_of_the_last_owner_is_reported() {
         assert!(net.node(host).counters().losses_accepted > 0);
         assert_eq!(
             net.open(host, key, Some(seen.clone())),
-            OpenOutcome::Unavailable(Doubt::AbsentMember),
+            OpenOutcome::Unavailable(UnavailableReason::AbsentMember),
             "a may return"
         );
     }
@@ -45,7 +47,7 @@ fn a_write_that_a_removed_owner_took_with_it_is_reported_as_lost() {
     net.lose_nothing();
     assert_eq!(
         net.open(2, key, Some(seen.clone())),
-        OpenOutcome::Unavailable(Doubt::SilentMember),
+        OpenOutcome::Unavailable(UnavailableReason::SilentMember),
         "a may come back"
     );
     net.remove(a);
@@ -74,7 +76,7 @@ fn a_removed_process_is_ignored() {
         matches!(outcome, CommitOutcome::Unknown | CommitOutcome::Unavailable(_)),
         "{outcome:?}"
     );
-    assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable(Doubt::Joining));
+    assert_eq!(net.open(2, key(2), None), OpenOutcome::Unavailable(UnavailableReason::Joining));
     assert_eq!((net.version(0, key(1)), net.version(2, key(1))), (before.clone(), before));
     let later = net.view().clone();
     net.deliver_given_view(2, View { epoch: later.epoch + 1, ..later });

@@ -1,7 +1,7 @@
 //! Commits that fail without their acknowledgements.
 
 use protocol::limits::{STALLED_MS, SUSPECT_MS, TICK_MS};
-use protocol::{Ack, AckReport, Commit, CommitOutcome, Doubt, Lifecycle};
+use protocol::{Ack, AckReport, Commit, CommitOutcome, Lifecycle, UnavailableReason};
 use session::reserved::REFRESH_TOKEN;
 use session::{Edit, EndReason, SessionKey};
 
@@ -111,7 +111,7 @@ fn the_last_member_refuses_edits_and_still_ends_sessions() {
     let before = net.version(0, key);
     assert_eq!(
         try_save(&mut net, 0, key, set("a", "b")),
-        CommitOutcome::Unavailable(Doubt::NoSecondOwner)
+        CommitOutcome::Unavailable(UnavailableReason::NoSecondOwner)
     );
     assert_eq!(net.version(0, key), before);
     let logout = net.end(0, key, Ack::All);

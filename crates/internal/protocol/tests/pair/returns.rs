@@ -1,7 +1,7 @@
 //! A process that was removed because it was isolated or hung returns with all its data.
 
 use protocol::limits::{RECONNECT_GRACE_MS, RETURN_WITHIN_MS, STALLED_MS, TICK_MS};
-use protocol::{Ack, Commit, CommitOutcome, Doubt, OpenOutcome};
+use protocol::{Ack, Commit, CommitOutcome, OpenOutcome, UnavailableReason};
 use session::{SessionKey, VersionVector};
 
 use crate::support::{Net, set};
@@ -80,7 +80,10 @@ fn after_a_partition_all_have_the_writes_of_both_sides() {
 fn bound_return_within_ms() {
     let (mut net, key, seen) = with_absent_holder();
     let began = net.now;
-    assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::Unavailable(Doubt::AbsentMember));
+    assert_eq!(
+        net.open(0, key, Some(seen.clone())),
+        OpenOutcome::Unavailable(UnavailableReason::AbsentMember)
+    );
     assert_eq!(
         net.open(0, key, None),
         OpenOutcome::NotFound,
@@ -116,7 +119,10 @@ fn a_read_waits_for_a_writer_that_was_just_removed() {
 #[test]
 fn a_restart_ends_the_wait_for_the_previous_process() {
     let (mut net, key, seen) = with_absent_holder();
-    assert_eq!(net.open(0, key, Some(seen.clone())), OpenOutcome::Unavailable(Doubt::AbsentMember));
+    assert_eq!(
+        net.open(0, key, Some(seen.clone())),
+        OpenOutcome::Unavailable(UnavailableReason::AbsentMember)
+    );
     net.crash(2);
     net.reconnect();
     net.release_views();

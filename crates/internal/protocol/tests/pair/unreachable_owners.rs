@@ -1,7 +1,7 @@
 //! An owner whose answer is needed is disconnected: requests wait a moment for it, not longer.
 
 use protocol::limits::{PENDING_READS_MAX, RECONNECT_GRACE_MS, TICK_MS};
-use protocol::{Ack, Commit, CommitOutcome, Doubt, Message, OpenOutcome, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, Ticket, UnavailableReason};
 use session::{HybridTime, Incarnation, Timestamp, VersionToken, VersionVector};
 
 use crate::support::{LIFE_MS, Net, is_forward, is_replication, key, set};
@@ -44,8 +44,8 @@ fn no_request_waits_for_an_owner_that_is_known_to_be_down() {
     net.run_ms(RECONNECT_GRACE_MS);
     let before = net.now;
     let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
-    assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(Doubt::SilentMember));
-    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(UnavailableReason::SilentMember));
+    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(UnavailableReason::SilentMember));
     assert_eq!(net.now, before);
 }
 
@@ -60,7 +60,7 @@ fn an_owner_that_is_down_does_not_shorten_the_wait_for_a_new_writer() {
     let (before, newcomer) = (net.now, Incarnation(net.incarnation(0).0 + 1_000));
     seen.insert(Timestamp { hlc: HybridTime::at(before), incarnation: newcomer });
     let open = net.ask_open(0, key(1), Some(seen));
-    assert_eq!(net.opened(0, open), OpenOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.opened(0, open), OpenOutcome::Unavailable(UnavailableReason::SilentMember));
     assert_grace_period(net.now.since(before));
 }
 
@@ -89,8 +89,8 @@ fn bound_reconnect_grace_ms() {
         host.opened.contains_key(&open) && host.committed.contains_key(&edit)
     });
     assert_grace_period(took);
-    assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(Doubt::SilentMember));
-    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.opened(1, open), OpenOutcome::Unavailable(UnavailableReason::SilentMember));
+    assert_eq!(net.outcome(1, edit), CommitOutcome::Unavailable(UnavailableReason::SilentMember));
     assert_eq!(net.node(1).waiting(), (0, 0, 0));
 }
 
@@ -102,7 +102,7 @@ fn a_deadline_within_the_grace_period_is_kept() {
     let ticket = net.ask_open_within(1, key(1), Some(token), 200);
     let took = wait(&mut net, "b answers", |net| net.hosts[1].opened.contains_key(&ticket));
     assert!((200..=200 + TICK_MS).contains(&took), "{took} ms");
-    assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable(UnavailableReason::SilentMember));
 }
 
 /// Tests rules confirm-idle (E1) and read-covers-token (K2): the same for checking whether a
@@ -142,7 +142,7 @@ fn a_writer_that_is_not_yet_an_owner_gets_the_grace_period_too() {
     let ticket = net.ask_open(1, key, Some(seen.clone()));
     let took = wait(&mut net, "b answers", |net| net.hosts[1].opened.contains_key(&ticket));
     assert_grace_period(took);
-    assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.opened(1, ticket), OpenOutcome::Unavailable(UnavailableReason::SilentMember));
 }
 
 /// Tests rules owners-write (N2) and execute-once (F1): forwarded edits are refused without a grace
@@ -177,10 +177,13 @@ fn requests_that_wait_for_an_owner_that_stays_away_are_bounded() {
     assert_eq!((net.node(1).waiting().0, net.hosts[1].opened.len()), (PENDING_READS_MAX, 10));
     let took = wait(&mut net, "all are answered", |net| net.hosts[1].opened.len() == tickets.len());
     assert_grace_period(took);
-    let count = |doubt| {
-        net.hosts[1].opened.values().filter(|it| **it == OpenOutcome::Unavailable(doubt)).count()
+    let count = |reason| {
+        net.hosts[1].opened.values().filter(|it| **it == OpenOutcome::Unavailable(reason)).count()
     };
-    assert_eq!((count(Doubt::SilentMember), count(Doubt::Overloaded)), (PENDING_READS_MAX, 10));
+    assert_eq!(
+        (count(UnavailableReason::SilentMember), count(UnavailableReason::Overloaded)),
+        (PENDING_READS_MAX, 10)
+    );
     assert_eq!(net.node(1).waiting().0, 0);
 }
 

@@ -2,8 +2,8 @@
 
 use protocol::limits::REPAIR_INTERVAL_MS;
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, Doubt, MembershipCommand, Message, Node, OpenOutcome,
-    View,
+    Ack, AckReport, Commit, CommitOutcome, MembershipCommand, Message, Node, OpenOutcome,
+    UnavailableReason, View,
 };
 use session::{Edit, SessionKey};
 
@@ -242,7 +242,7 @@ fn only_authoritative_owners_deny_a_session() {
     net.run_ms(3_000);
     assert_eq!(
         net.open(1, key, None),
-        OpenOutcome::Unavailable(Doubt::SilentMember),
+        OpenOutcome::Unavailable(UnavailableReason::SilentMember),
         "the owner is silent"
     );
 
@@ -259,7 +259,7 @@ fn only_authoritative_owners_deny_a_session() {
     for number in [1, 2] {
         assert_eq!(
             net.open(2, self::key(number), None),
-            OpenOutcome::Unavailable(Doubt::CatchingUp { members: 2 }),
+            OpenOutcome::Unavailable(UnavailableReason::CatchingUp { members: 2 }),
             "c has not caught up"
         );
     }
@@ -409,9 +409,9 @@ fn a_session_without_an_owner_is_unavailable() {
     view.members.retain(|member| member.incarnation == Some(b));
     view.layouts[0].members.retain(|member| member.incarnation == Some(a));
     net.deliver_given_view(1, view);
-    assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable(Doubt::NoAnswer));
+    assert_eq!(net.open(1, key(1), None), OpenOutcome::Unavailable(UnavailableReason::NoAnswer));
     let ticket = net.ask_save(1, key(1), Ack::Local, vec![set("register", "x")]);
-    assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable(Doubt::SilentMember));
+    assert_eq!(net.outcome(1, ticket), CommitOutcome::Unavailable(UnavailableReason::SilentMember));
 }
 
 /// Tests rule view-epochs (V1): late, repeated and skipped views lead to the same result.

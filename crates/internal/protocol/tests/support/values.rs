@@ -146,7 +146,7 @@ fn outcomes() -> Vec<(&'static str, CommitOutcome)> {
         ("too-many-attributes", CommitOutcome::Refused(EditError::TooManyAttributes { max: 320 })),
         ("too-large", CommitOutcome::Refused(EditError::TooLarge { bytes: 300_000, max: 262_144 })),
         ("full", CommitOutcome::Full),
-        ("unavailable", CommitOutcome::Unavailable(protocol::Doubt::NoCoordinator)),
+        ("unavailable", CommitOutcome::Unavailable(protocol::UnavailableReason::NoCoordinator)),
         ("unknown", CommitOutcome::Unknown),
         ("too-many-sessions", CommitOutcome::TooManySessions),
         ("sessions", CommitOutcome::Sessions(vec![listed(None), listed(Some("phone".into()))])),

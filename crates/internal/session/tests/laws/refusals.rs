@@ -25,10 +25,10 @@ fn read<T: DeserializeOwned>(json: &Json) -> T {
 
 #[test]
 fn an_unsorted_counter_is_rejected() {
-    let tally = json!({"hlc": 1, "plus": 2, "minus": 0});
-    assert!(parses::<PnCounter>(&json!([[1, tally], [2, tally]])));
-    assert!(!parses::<PnCounter>(&json!([[2, tally], [1, tally]])));
-    assert!(!parses::<PnCounter>(&json!([[1, tally], [1, tally]])));
+    let totals = json!({"hlc": 1, "plus": 2, "minus": 0});
+    assert!(parses::<PnCounter>(&json!([[1, totals], [2, totals]])));
+    assert!(!parses::<PnCounter>(&json!([[2, totals], [1, totals]])));
+    assert!(!parses::<PnCounter>(&json!([[1, totals], [1, totals]])));
 }
 
 #[test]
@@ -74,9 +74,9 @@ fn attribute(since: Option<Timestamp>, content: AttributeValue) -> Attribute {
     Attribute { since, content }
 }
 
-fn counter(tally: Timestamp) -> AttributeValue {
-    let tally = json!([[tally.incarnation, {"hlc": tally.hlc, "plus": 1, "minus": 0}]]);
-    AttributeValue::Counter(read(&tally))
+fn counter(stamp: Timestamp) -> AttributeValue {
+    let totals = json!([[stamp.incarnation, {"hlc": stamp.hlc, "plus": 1, "minus": 0}]]);
+    AttributeValue::Counter(read(&totals))
 }
 
 fn set(dot: Timestamp, changed: Timestamp) -> AttributeValue {

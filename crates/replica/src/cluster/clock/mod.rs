@@ -7,7 +7,7 @@ mod slewed;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use protocol::{ClockState, Doubt};
+use protocol::{ClockState, UnavailableReason};
 use session::{SKEW_MS_MAX, Time};
 use tokio::time::Instant;
 
@@ -126,7 +126,7 @@ fn micros(duration: Duration) -> u64 {
 /// Message about a wrong clock of this machine.
 // Rule wrong-clock (H3).
 pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
-    let doubt = Doubt::WrongClock { cluster_ahead_ms, members };
+    let reason = UnavailableReason::WrongClock { cluster_ahead_ms, members };
     let remedy = if cluster_ahead_ms < 0 {
         // Within a process, time never goes back (rule H2).
         "correct it (run NTP or chrony), then restart this node"
@@ -135,7 +135,7 @@ pub(crate) fn wrong_clock(cluster_ahead_ms: i64, members: usize) -> String {
     };
     // With two members, either clock may be the wrong one.
     let other = if members == 2 { "; if it is right, correct the other clock" } else { "" };
-    format!("{doubt}: {remedy}{other}")
+    format!("{reason}: {remedy}{other}")
 }
 
 #[cfg(test)]

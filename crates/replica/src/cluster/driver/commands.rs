@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use protocol::{Commit, CommitOutcome, Doubt, Event, Node, OpenOutcome, StateRef, Ticket};
+use protocol::{
+    Commit, CommitOutcome, Event, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
+};
 use session::{EndReason, SessionKey, Time, Tombstone, VersionToken};
 
 use super::shard::{Output, Pending};
@@ -44,12 +46,12 @@ impl Driver {
         };
         let pending = self.ask_when_serving(OPEN_TIMEOUT, ask).await;
         let is_local = matches!(pending, Pending::Answered(_));
-        let doubt = match pending.answer().await {
-            Some(Event::Opened(_, OpenOutcome::Unavailable(doubt))) => doubt,
+        let reason = match pending.answer().await {
+            Some(Event::Opened(_, OpenOutcome::Unavailable(reason))) => reason,
             Some(Event::Opened(_, opened)) => return (opened, is_local),
-            _ => Doubt::Joining,
+            _ => UnavailableReason::Joining,
         };
-        (OpenOutcome::Unavailable(self.note_doubt(doubt)), false)
+        (OpenOutcome::Unavailable(self.note_unavailable(reason)), false)
     }
 
     /// Starts a commit at once and returns a future of its outcome. If this process is between two
@@ -123,9 +125,9 @@ impl Driver {
         command: impl FnOnce(&mut Node, Ticket, Time),
     ) -> Pending {
         if self.majority.refuses()
-            && let Some(doubt) = self.majority.doubt()
+            && let Some(reason) = self.majority.unavailable_reason()
         {
-            return Pending::Refused(doubt);
+            return Pending::Refused(reason);
         }
         self.ask(key, command)
     }
@@ -141,7 +143,7 @@ impl Driver {
             let mut shard = self.shards[shard_of(key)].lock();
             // `close` relies on this check under the lock.
             if self.is_closed() {
-                return Pending::Refused(Doubt::Draining);
+                return Pending::Refused(UnavailableReason::Draining);
             }
             if self.holds_requests() || !shard.node.is_member() {
                 return Pending::NotServing;

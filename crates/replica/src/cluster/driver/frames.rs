@@ -45,7 +45,7 @@ impl Driver {
                 self.with_cluster(|cluster, now| {
                     cluster.liveness.handle_heartbeat(&name, beat, now);
                     self.take_time(peer, beat.sent);
-                    self.rest.handle_heartbeat(beat.sent, now);
+                    self.idle_period.handle_heartbeat(beat.sent, now);
                 });
             }
             (Ok(Frame::Envelope(envelope)), transport::Lane::Live | transport::Lane::Bulk)

@@ -12,7 +12,8 @@ use transport::NodeName;
 
 use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
-    ClusterState, Connection, Mismatch, PeerHello, member_incarnation, member_name, name_in_use,
+    ClusterState, ConnectedProcess, Mismatch, PeerHello, member_incarnation, member_name,
+    name_in_use,
 };
 use crate::config::describe_cluster;
 use crate::limits::SHARDS;
@@ -37,7 +38,7 @@ impl Driver {
                 cluster.liveness.handle_up(&name, incarnation, now);
             }
             self.profiles.lock().forget(&name);
-            cluster.connections.insert(name, Connection { announced, incarnation });
+            cluster.connections.insert(name, ConnectedProcess { announced, incarnation });
             // Under the lock, so that the profile precedes the first status.
             self.send_profiles(cluster);
         });
@@ -143,12 +144,12 @@ impl Driver {
     pub(crate) fn probe(&self, reported_suspects: &BTreeSet<Incarnation>) {
         if !reported_suspects.is_empty() {
             self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
-            self.rest.end();
+            self.idle_period.end();
         }
     }
 
     /// Why this process must not be ready: it would serve beside a cluster that refuses it.
-    // Rule no-blind-founding (G11).
+    // Rule no-second-cluster (G11).
     pub(crate) fn exclusion(&self) -> Option<String> {
         let peers = self.endpoint.status();
         if let Some(reason) = name_in_use(&peers) {

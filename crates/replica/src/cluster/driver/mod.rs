@@ -6,17 +6,16 @@
 
 mod commands;
 mod create;
-mod doubt;
 mod ended_peers;
 mod ends;
 mod frames;
+mod idle;
 #[cfg(feature = "keyspace")]
 mod keys;
 mod log;
 mod members;
 mod pause_recovery;
 mod profiles;
-mod rest;
 mod serving;
 mod session_events;
 mod shard;
@@ -24,6 +23,7 @@ mod small_member;
 mod surplus;
 mod tick;
 mod time;
+mod unavailable;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -34,7 +34,8 @@ use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
-    Doubt, Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
+    Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
+    UnavailableReason,
 };
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -42,11 +43,11 @@ use transport::{Endpoint, NodeName};
 
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
+use self::idle::IdlePeriod;
 pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
 pub(crate) use self::profiles::PROFILE_INTERVAL;
 use self::profiles::Profiles;
-use self::rest::Rest;
 use self::serving::Standing;
 pub(crate) use self::session_events::Report;
 use self::shard::{Output, Shard};
@@ -87,13 +88,13 @@ pub(crate) struct Driver {
     /// [`ClusterState`].
     standing: watch::Sender<Standing>,
     /// Why a request was last answered "unavailable", and when.
-    last_doubt: Mutex<Option<(Doubt, tokio::time::Instant)>>,
+    last_unavailable: Mutex<Option<(UnavailableReason, tokio::time::Instant)>>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.
     synced_in: Mutex<BTreeMap<u64, u16>>,
     pause_recovery: Mutex<PauseRecovery>,
-    pub(crate) rest: Rest,
+    pub(crate) idle_period: IdlePeriod,
     /// To the membership task; `None` if the configuration fixes the members.
     membership_events: Option<mpsc::Sender<MembershipEvent>>,
     queued_messages: PeerQuota,
@@ -163,11 +164,11 @@ impl Driver {
             meters: Meters::default(),
             log,
             standing: watch::Sender::default(),
-            last_doubt: Mutex::default(),
+            last_unavailable: Mutex::default(),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
             pause_recovery: Mutex::default(),
-            rest: Rest::default(),
+            idle_period: IdlePeriod::default(),
             membership_events,
             queued_messages: PeerQuota::default(),
             is_closed: AtomicBool::new(false),
@@ -279,7 +280,7 @@ impl Driver {
     }
 
     fn dispatch(&self, output: &mut Output) {
-        self.rest.end();
+        self.idle_period.end();
         if let (true, Some(log)) = (output.wants_sync, &self.log) {
             log.request_sync();
         }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use session::Time;
 
 use super::shard::Pending;
@@ -64,7 +64,9 @@ impl Driver {
             }
             // Boxed, so that the future of every other request stays small.
             if !Box::pin(self.wait_until_member(&mut deadline)).await {
-                return Pending::Refused(self.doubt().unwrap_or(Doubt::Joining));
+                return Pending::Refused(
+                    self.unavailable_reason().unwrap_or(UnavailableReason::Joining),
+                );
             }
         }
     }

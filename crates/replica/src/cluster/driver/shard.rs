@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use protocol::{CommitOutcome, Doubt, Event, Node, Ticket, Transmit};
+use protocol::{CommitOutcome, Event, Node, Ticket, Transmit, UnavailableReason};
 use session::Time;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -69,7 +69,7 @@ impl Shard {
 /// The answer to a command, or the channel on which it will arrive.
 pub(super) enum Pending {
     /// This process does not accept the command, for this reason.
-    Refused(Doubt),
+    Refused(UnavailableReason),
     /// This process does not serve now: it is not a member, or holds its first requests.
     NotServing,
     Answered(Event),
@@ -88,8 +88,8 @@ impl Pending {
 
     pub(super) async fn commit_outcome(self) -> CommitOutcome {
         match self {
-            Self::Refused(doubt) => return CommitOutcome::Unavailable(doubt),
-            Self::NotServing => return CommitOutcome::Unavailable(Doubt::Joining),
+            Self::Refused(reason) => return CommitOutcome::Unavailable(reason),
+            Self::NotServing => return CommitOutcome::Unavailable(UnavailableReason::Joining),
             Self::Answered(_) | Self::Waiting(_) => {}
         }
         match self.answer().await {

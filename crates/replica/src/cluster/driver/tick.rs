@@ -26,7 +26,7 @@ const LINK_LOST_MS: u64 = 3_000;
 impl Driver {
     /// Returns the silent peers for which forwarded commits wait.
     pub(crate) fn handle_tick(&self) -> BTreeSet<Incarnation> {
-        self.rest.handle_tick();
+        self.idle_period.handle_tick();
         self.adjust_clock();
         let traffic = self.peers.take_traffic();
         let mut lost = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership_machine::{Answer, Found, LookupError, Wanted};
+use membership_machine::{Answer, LookupError, SearchResults, Wanted};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
@@ -43,10 +43,10 @@ const ROUNDS_PER_LOST: usize = 4;
 
 /// A node that has answered is not asked again for this many times as long as its answer took. On a
 /// slow link, more handshakes would crowd out those that connect to it.
-const REST_FACTOR: u32 = 10;
+const BACKOFF_FACTOR: u32 = 10;
 
-/// The longest such rest. Meanwhile, another node at that address is not found.
-const REST_MAX: Duration = Duration::from_secs(10);
+/// The longest such backoff. Meanwhile, another node at that address is not found.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// How long an answer is awaited before the path is probed.
 const PROBE_DELAY: Duration = Duration::from_millis(250);
@@ -54,18 +54,18 @@ const PROBE_DELAY: Duration = Duration::from_millis(250);
 /// The running search. It ends when this is dropped.
 pub(super) struct Search {
     wanted: watch::Sender<Wanted>,
-    found: watch::Receiver<Found>,
+    found: watch::Receiver<SearchResults>,
     /// The last results that [`next`](Self::next) has returned.
-    reported: Found,
+    reported: SearchResults,
     task: AbortHandle,
 }
 
 impl Search {
     pub(super) fn start(endpoint: Endpoint, seeds: Vec<String>) -> Self {
         let (wanted, to_search) = watch::channel(Wanted::default());
-        let (from_search, found) = watch::channel(Found::default());
+        let (from_search, found) = watch::channel(SearchResults::default());
         let task = tokio::spawn(search(endpoint, seeds, to_search, from_search));
-        Self { wanted, found, reported: Found::default(), task: task.abort_handle() }
+        Self { wanted, found, reported: SearchResults::default(), task: task.abort_handle() }
     }
 
     pub(super) fn set_wanted(&self, wanted: Wanted) {
@@ -73,7 +73,7 @@ impl Search {
     }
 
     /// Waits for results that differ from the last ones. Cancel safe.
-    pub(super) async fn next(&mut self) -> Found {
+    pub(super) async fn next(&mut self) -> SearchResults {
         while self.found.changed().await.is_ok() {
             let found = self.found.borrow_and_update();
             if *found != self.reported {
@@ -96,13 +96,13 @@ async fn search(
     endpoint: Endpoint,
     seeds: Vec<String>,
     wanted: watch::Receiver<Wanted>,
-    found: watch::Sender<Found>,
+    found: watch::Sender<SearchResults>,
 ) {
     let mut rounds = tokio::time::interval(ROUND_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut lookups = KeyedTasks::default();
     let mut questions = KeyedTasks::default();
-    let mut resting_until = BTreeMap::new();
+    let mut backoff_until = BTreeMap::new();
     let mut resolved_at = Instant::now();
     let mut round = 0;
     loop {
@@ -114,7 +114,7 @@ async fn search(
             }
             Some((address, Some((asked, (answer, cause))))) = questions.next() => {
                 if matches!(answer, Answer::Node(_)) {
-                    resting_until.insert(address, end_of_rest(asked, Instant::now()));
+                    backoff_until.insert(address, end_of_backoff(asked, Instant::now()));
                 }
                 found.send_modify(|found| found.record_answer(address, answer, cause));
                 continue;
@@ -122,7 +122,7 @@ async fn search(
         };
         let Wanted { absent, lost, known, is_member } = wanted.borrow().clone();
         let targets: BTreeSet<&String> = seeds.iter().chain(&absent).chain(&lost).collect();
-        resting_until.retain(|_, until| *until > Instant::now());
+        backoff_until.retain(|_, until| *until > Instant::now());
         round += usize::from(is_round);
         let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
         let in_turn = in_turn.filter(|_| round.is_multiple_of(ROUNDS_PER_LOST));
@@ -132,7 +132,7 @@ async fn search(
                 lookups.start((*target).clone(), resolve((*target).clone()));
             }
         }
-        found.send_modify(|Found { resolved, lookup_errors, answers, causes }| {
+        found.send_modify(|SearchResults { resolved, lookup_errors, answers, causes }| {
             resolved.retain(|target, _| targets.contains(target));
             lookup_errors.retain(|target, _| targets.contains(target));
             let addresses: BTreeSet<SocketAddr> = resolved.values().flatten().copied().collect();
@@ -143,7 +143,7 @@ async fn search(
                 let is_due = match answers.get(&address) {
                     None => true,
                     Some(Answer::Node(name)) if known.contains(name) => false,
-                    Some(_) => is_round && !resting_until.contains_key(&address),
+                    Some(_) => is_round && !backoff_until.contains_key(&address),
                 };
                 if is_due {
                     let question = ask(endpoint.clone(), address);
@@ -154,8 +154,8 @@ async fn search(
     }
 }
 
-fn end_of_rest(asked: Instant, answered: Instant) -> Instant {
-    answered + ((answered - asked) * REST_FACTOR).min(REST_MAX)
+fn end_of_backoff(asked: Instant, answered: Instant) -> Instant {
+    answered + ((answered - asked) * BACKOFF_FACTOR).min(BACKOFF_MAX)
 }
 
 async fn resolve(target: String) -> Result<Vec<SocketAddr>, LookupError> {
@@ -229,11 +229,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bound_rest_factor_and_rest_max() {
+    fn bound_backoff_factor_and_backoff_max() {
         let asked = Instant::now();
-        let rest_after = |took| end_of_rest(asked, asked + took) - (asked + took);
-        assert!(rest_after(Duration::from_millis(10)) < ROUND_INTERVAL, "a fast link needs none");
-        assert_eq!(rest_after(ROUND_INTERVAL), REST_FACTOR * ROUND_INTERVAL);
-        assert_eq!(rest_after(REST_MAX), REST_MAX);
+        let backoff_after = |took| end_of_backoff(asked, asked + took) - (asked + took);
+        assert!(
+            backoff_after(Duration::from_millis(10)) < ROUND_INTERVAL,
+            "a fast link needs none"
+        );
+        assert_eq!(backoff_after(ROUND_INTERVAL), BACKOFF_FACTOR * ROUND_INTERVAL);
+        assert_eq!(backoff_after(BACKOFF_MAX), BACKOFF_MAX);
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use membership::RaftStore;
 use membership_machine::{
-    Action, ClusterSnapshot, Connection, Found, LocalLog, LocalNode, MembershipMachine,
-    MembershipMessage, NewGroup, Observation, Progress, ProposalKind, ProposeError, RaftNode,
-    RestoreProgress, Settings, ShardStatus, Stage, TICK,
+    Action, ClusterSnapshot, LocalLog, LocalNode, MembershipMachine, MembershipMessage, NewGroup,
+    Observation, ObservedConnection, Progress, ProposalKind, ProposeError, RaftNode,
+    RestoreProgress, SearchResults, Settings, ShardStatus, Stage, TICK,
 };
 use protocol::{MemberName, MembershipCommand};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -47,14 +47,14 @@ pub(super) enum Command {
 enum Input {
     Event(MembershipEvent),
     Command(Command),
-    Found(Found),
+    Found(SearchResults),
     Proposed(ProposalKind, Result<(), ProposeError>),
     Tick,
 }
 
 /// What the loop does after an input.
 enum Next {
-    /// The input was news. It ends a rest.
+    /// The input was news. It ends an idle period.
     Advance,
     /// The same after a tick, or a status that says nothing new.
     AdvanceAsUsual,
@@ -69,7 +69,7 @@ pub(super) struct MembershipTask {
     started: Instant,
     ticks: Interval,
     /// True while the next tick is put off until the next heartbeats.
-    is_resting: bool,
+    is_idling: bool,
     progress: watch::Sender<Progress>,
     raft: LocalRaft,
     search: Search,
@@ -102,7 +102,7 @@ impl MembershipTask {
             driver: driver.clone(),
             started: Instant::now(),
             ticks,
-            is_resting: false,
+            is_idling: false,
             progress,
             raft: LocalRaft::new(driver),
             search,
@@ -137,7 +137,7 @@ impl MembershipTask {
             match self.handle_input(input).await {
                 Next::Advance => {
                     self.machine.handle_news();
-                    if self.is_resting {
+                    if self.is_idling {
                         self.ticks.reset_immediately();
                     }
                     self.advance().await;
@@ -180,10 +180,10 @@ impl MembershipTask {
         });
         self.progress.send_replace(progress);
 
-        // Rule idle-nodes-rest (D18).
-        let rest_until = self.machine.rest_until();
-        self.is_resting = rest_until.is_some();
-        if let Some(end) = rest_until {
+        // Rule idle-nodes-skip-ticks (D18).
+        let idle_until = self.machine.idle_until();
+        self.is_idling = idle_until.is_some();
+        if let Some(end) = idle_until {
             self.ticks.reset_at(self.driver.clock.instant_of(end));
         }
     }
@@ -194,7 +194,7 @@ impl MembershipTask {
         let peers = &self.driver.peers;
         let cluster = peers.cluster();
         let connections = cluster.connections.iter().map(|(name, connected)| {
-            let connection = Connection {
+            let connection = ObservedConnection {
                 start: connected.announced.0,
                 is_member: connected.incarnation.is_some(),
                 exchanges_heartbeats: cluster.liveness.is_neighbour(name),
@@ -357,7 +357,7 @@ impl MembershipTask {
         let incarnation = self.driver.peers.incarnation_of(peer);
         let is_known = self.machine.knows_status(&name, &status);
         self.machine.handle_status(name, incarnation, status);
-        match (is_known, self.is_resting) {
+        match (is_known, self.is_idling) {
             (false, _) => Next::Advance,
             (true, false) => Next::AdvanceAsUsual,
             (true, true) => Next::Wait,

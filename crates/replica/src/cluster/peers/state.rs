@@ -12,7 +12,7 @@ use session::{Incarnation, Time};
 pub(crate) struct ClusterState {
     pub(crate) view: View,
     pub(crate) liveness: Liveness,
-    pub(crate) connections: BTreeMap<MemberName, Connection>,
+    pub(crate) connections: BTreeMap<MemberName, ConnectedProcess>,
     /// The previous process of each member, by its start number. It may still run: a new view does
     /// not stop old processes.
     replaced: BTreeMap<MemberName, Incarnation>,
@@ -56,7 +56,7 @@ impl ClusterState {
 
 /// A connected process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Connection {
+pub(crate) struct ConnectedProcess {
     /// The number from its handshake.
     pub(crate) announced: Incarnation,
     /// `None` while it is not a member.

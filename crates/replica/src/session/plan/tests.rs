@@ -74,9 +74,9 @@ proptest! {
         let left = plan.endings(Some(&ada), true);
         let ends_others = plan.end_others_of.as_ref() == Some(&ada);
         let step = match (calls.contains(&Call::SignOut), ends_others) {
-            (true, _) => Step::SignOut,
-            (false, true) => Step::Renew,
-            (false, false) => Step::Keep,
+            (true, _) => SessionAction::SignOut,
+            (false, true) => SessionAction::Renew,
+            (false, false) => SessionAction::Keep,
         };
         prop_assert_eq!(left.step, step);
         prop_assert_eq!(left.end_others_of, ends_others.then_some(ada));
@@ -89,7 +89,7 @@ proptest! {
         let mut plan = plan_of(&calls);
         let end_others_of = plan.end_others_of.clone();
         plan.give_up(&plan.step.clone());
-        let step = if calls.contains(&Call::SignOut) { Step::SignOut } else { Step::Keep };
+        let step = if calls.contains(&Call::SignOut) { SessionAction::SignOut } else { SessionAction::Keep };
         prop_assert_eq!(plan.step, step);
         prop_assert_eq!(plan.end_others_of, end_others_of);
         prop_assert!(plan.refresh_token.is_none());
@@ -106,8 +106,13 @@ fn only_a_sign_out_is_retried_after_any_error() {
         (CommitError::Gone(None), false),
         (CommitError::TooManySessions, false),
     ] {
-        assert!(Step::SignOut.is_retried_after(&error), "{error}");
-        for step in [&Step::Keep, &Step::Renew, &Step::Resume(user("ada")), &sign_in] {
+        assert!(SessionAction::SignOut.is_retried_after(&error), "{error}");
+        for step in [
+            &SessionAction::Keep,
+            &SessionAction::Renew,
+            &SessionAction::Resume(user("ada")),
+            &sign_in,
+        ] {
             assert_eq!(step.is_retried_after(&error), is_retried, "{step:?} {error}");
         }
     }
@@ -123,6 +128,6 @@ fn a_retry_keeps_the_order_of_edits_and_takes_a_fresh_id() {
 #[test]
 fn a_step_that_was_planned_during_a_failed_commit_stays() {
     let mut plan = plan_of(&[Call::Renew, Call::SignOut]);
-    plan.give_up(&Step::Renew);
-    assert_eq!(plan.step, Step::SignOut);
+    plan.give_up(&SessionAction::Renew);
+    assert_eq!(plan.step, SessionAction::SignOut);
 }

@@ -12,14 +12,14 @@ mod spare_cookies;
 
 use std::sync::Arc;
 
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use session::VersionVector;
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
 use crate::session::Session;
 use crate::session::failure::Failure;
-use crate::session::plan::{Scope, Step};
+use crate::session::plan::{Scope, SessionAction};
 use crate::session::refresh_token::ExchangeStep;
 use crate::session::repository::Repository;
 
@@ -103,7 +103,7 @@ impl ClientSession {
             }
             (
                 outcome.scope(working.plan.has_new_id),
-                matches!(working.plan.step, Step::SignIn { .. }),
+                matches!(working.plan.step, SessionAction::SignIn { .. }),
             )
         };
         let failure = self.commit_with_endings(scope).await.err();
@@ -149,9 +149,9 @@ impl ClientSession {
     }
 
     /// Why a commit or the read of this request has found the session unavailable.
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    pub(crate) fn unavailable_reason(&self) -> Option<UnavailableReason> {
         let working = self.session.working();
-        working.done.failure_cause.or(working.found.doubt)
+        working.done.failure_cause.or(working.found.unavailable)
     }
 
     /// True if the handler has planned a sign-out, and no response has been sent.
@@ -173,7 +173,7 @@ impl ClientSession {
         let session = &self.session;
         let (signs_in, others_of) = {
             let working = session.working();
-            let signs_in = matches!(working.plan.step, Step::SignIn { .. });
+            let signs_in = matches!(working.plan.step, SessionAction::SignIn { .. });
             (signs_in, working.plan.must_end_others_of(working.proven_user()))
         };
         let mut committed = session.commit(scope).await.map(drop);

@@ -13,7 +13,7 @@ use super::{NewSession, WorkingCopy};
 use crate::error::CommitError;
 use crate::session::failure::Failure;
 use crate::session::found::Presence;
-use crate::session::plan::Step;
+use crate::session::plan::SessionAction;
 use crate::session::repository::worst_report;
 
 /// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
@@ -28,7 +28,7 @@ pub(crate) struct Attempt {
 /// What the working copy gets back if an attempt fails.
 #[derive(Default)]
 pub(crate) struct Undo {
-    step: Step,
+    step: SessionAction,
     /// The planned edits, and the attributes without them.
     edits: Vec<Edit>,
     before: Option<AttributeMap>,
@@ -67,7 +67,7 @@ impl Action {
 impl WorkingCopy {
     /// True if the plan neither creates nor ends the session of this request.
     pub(crate) fn keeps_id(&self) -> bool {
-        self.plan.step == Step::Keep && (self.found.exists() || !self.is_dirty())
+        self.plan.step == SessionAction::Keep && (self.found.exists() || !self.is_dirty())
     }
 
     /// Takes out what the next commit does; `None` if there is nothing.
@@ -75,23 +75,25 @@ impl WorkingCopy {
         let step = &self.plan.step;
         if !self.is_dirty() {
             // There is no session to end, but the client still holds an id that no node knows.
-            self.done.is_client_id_stale |= *step == Step::SignOut;
+            self.done.is_client_id_stale |= *step == SessionAction::SignOut;
             return Ok(None);
         }
         // Both need the content of the session.
-        if self.found.is_unavailable() && matches!(step, Step::Keep | Step::Renew) {
-            return Err(Failure::unavailable(self.found.doubt));
+        if self.found.is_unavailable() && matches!(step, SessionAction::Keep | SessionAction::Renew)
+        {
+            return Err(Failure::unavailable(self.found.unavailable));
         }
         let context = || self.found.context.clone();
         let action = match (step, self.found.key()) {
-            (Step::Keep, Some(key)) => {
+            (SessionAction::Keep, Some(key)) => {
                 Action::Write { key, context: context(), edits: self.plan.edits.clone() }
             }
-            (Step::SignOut, Some(key)) => Action::End { key, context: context() },
+            (SessionAction::SignOut, Some(key)) => Action::End { key, context: context() },
             // After the response, the client could not learn its new id.
             _ if self.done.is_answered => return Err(CommitError::TooLate.into()),
-            (Step::SignOut, None) => Action::Nothing,
-            (Step::Keep, None) | (Step::SignIn { .. } | Step::Resume(_) | Step::Renew, _) => {
+            (SessionAction::SignOut, None) => Action::Nothing,
+            (SessionAction::Keep, None)
+            | (SessionAction::SignIn { .. } | SessionAction::Resume(_) | SessionAction::Renew, _) => {
                 Action::Create(Box::new(self.new_session()))
             }
         };
@@ -102,7 +104,7 @@ impl WorkingCopy {
             undo.user.clone_from(&new.user);
         }
         // What follows a sign-out belongs to the next session.
-        if *step != Step::SignOut {
+        if *step != SessionAction::SignOut {
             undo.edits = take(&mut self.plan.edits);
             undo.before = self.before.take();
             self.plan.promised_id = None;
@@ -123,7 +125,7 @@ impl WorkingCopy {
     /// Records that `step` has created the session `id` with this `key`, replacing the previous one.
     pub(crate) fn note_creation(
         &mut self,
-        step: &Step,
+        step: &SessionAction,
         key: SessionKey,
         id: SessionId,
         header: SessionHeader,
@@ -131,12 +133,12 @@ impl WorkingCopy {
     ) {
         // Leave a step that the handler has planned meanwhile to the next commit.
         if self.plan.step == *step {
-            self.plan.step = Step::Keep;
+            self.plan.step = SessionAction::Keep;
         }
         self.data.last_access = header.created.hlc.time();
         self.data.header = header;
         self.found.presence = Presence::Exists { key, id: Some(id) };
-        self.found.doubt = None;
+        self.found.unavailable = None;
         self.found.context = version.clone();
         self.found.seen = version;
         self.note_stale_id();
@@ -152,7 +154,7 @@ impl WorkingCopy {
     /// its id.
     pub(crate) fn note_end(&mut self, replaced_id: Option<SessionId>) {
         self.found.presence = Presence::Absent { ended: Some(EndReason::Logout), replaced_id };
-        self.found.doubt = None;
+        self.found.unavailable = None;
         self.done.ended_user = self.data.header.user.take();
         self.done.is_client_id_stale = true;
     }
@@ -164,8 +166,8 @@ impl WorkingCopy {
             let ended = Some(EndReason::Logout);
             self.found.presence = Presence::Absent { ended, replaced_id: None };
         }
-        if self.plan.step == Step::SignOut {
-            self.plan.step = Step::Keep;
+        if self.plan.step == SessionAction::SignOut {
+            self.plan.step = SessionAction::Keep;
         }
     }
 

@@ -9,7 +9,7 @@ use session::{
 
 use super::WorkingCopy;
 use crate::session::form_key;
-use crate::session::plan::Step;
+use crate::session::plan::SessionAction;
 use crate::session::time::Lifetime;
 
 /// Maximum size of the attribute that marks a renewed session.
@@ -21,7 +21,7 @@ const MADE_FROM_BYTES: usize = 80;
 /// A session that is to be created.
 pub(crate) struct NewSession {
     /// The step that creates it; never a sign-out.
-    pub(crate) step: Step,
+    pub(crate) step: SessionAction,
     pub(crate) user: Option<UserName>,
     pub(crate) promised_id: Option<SessionId>,
     pub(crate) content: Vec<Edit>,
@@ -58,10 +58,10 @@ pub(crate) struct OldSession {
 impl WorkingCopy {
     pub(crate) fn new_session(&self) -> NewSession {
         let step = self.plan.step.clone();
-        let user = if step == Step::Keep { None } else { self.user().cloned() };
+        let user = if step == SessionAction::Keep { None } else { self.user().cloned() };
         let mut lifetime = self.plan.lifetime;
         let mut deadline = None;
-        if step == Step::Renew {
+        if step == SessionAction::Renew {
             // It inherits the timeouts that the request has not changed.
             let header = &self.data.header;
             deadline = lifetime.absolute_ms.is_none().then_some(header.hard_deadline);
@@ -98,12 +98,12 @@ impl WorkingCopy {
     /// A full session gets a new id too, without marks; its event then counts as a sign-in.
     fn marks(&self, user: Option<&UserName>) -> Vec<Edit> {
         let mut marks = Vec::new();
-        if self.plan.step == Step::Renew && self.has_room(1, RENEWED_BYTES) {
+        if self.plan.step == SessionAction::Renew && self.has_room(1, RENEWED_BYTES) {
             let key = form_key::to_pass_on(self).map(|key| key.0.to_vec());
             let name = AttributeName::from_static(RENEWED);
             marks.push(Edit::SetRegister(name, key.unwrap_or_default().into()));
         }
-        if user.is_none() || matches!(self.plan.step, Step::Resume(_)) {
+        if user.is_none() || matches!(self.plan.step, SessionAction::Resume(_)) {
             return marks;
         }
         // With these keys, a later request of the same client finds the new session.

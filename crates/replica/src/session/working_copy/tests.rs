@@ -282,7 +282,7 @@ fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) 
     let mut working = opened();
     let header = SessionHeader { user: Some(user("ada")), ..stored().header };
     let id = SessionId::from_random([2; 32]);
-    working.note_creation(&Step::Keep, id.key(), id, header, stored().version);
+    working.note_creation(&SessionAction::Keep, id.key(), id, header, stored().version);
     plan(&mut working);
     working.note_answer(error);
     working.take_changes(error, Carrier::Cookies, Time(1))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use membership_machine::{Backups, Progress, too_little_memory};
 use protocol::limits::EVICT_ABOVE_PERCENT;
-use protocol::{Doubt, Member, MemberName, NodeProfile, View};
+use protocol::{Member, MemberName, NodeProfile, UnavailableReason, View};
 use transport::CertificateProblem;
 
 use super::{Risk, RiskKind};
@@ -39,7 +39,7 @@ pub(crate) struct Facts {
     pub(super) has_log: bool,
     pub(super) log_problem: Option<String>,
     pub(super) certificate: Option<CertificateProblem>,
-    pub(super) recent_doubt: Option<Doubt>,
+    pub(super) recent_unavailable: Option<UnavailableReason>,
     /// What the Redis port has found out about `resp.move_from`.
     pub(super) move_problem: Option<String>,
     pub(super) stop_failure: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
         (RiskKind::RedisMove, facts.move_problem.clone()),
         (
             RiskKind::Unavailable,
-            facts.recent_doubt.map(|it| format!("some requests get 503: {it}")),
+            facts.recent_unavailable.map(|it| format!("some requests get 503: {it}")),
         ),
         (RiskKind::LastCopy, facts.stop_failure.clone().or_else(|| last_copy(facts))),
         (RiskKind::NoRoom, no_room(facts)),

@@ -56,7 +56,7 @@ impl Shared {
             has_log: driver.log.is_some(),
             log_problem: driver.log.as_ref().and_then(|log| log.status().problem),
             certificate: driver.endpoint.certificate_problem(),
-            recent_doubt: driver.recent_doubt(),
+            recent_unavailable: driver.recent_unavailable(),
             #[cfg(feature = "keyspace")]
             move_problem: self.keyspace.risk().map(|risk| risk.to_string()),
             #[cfg(not(feature = "keyspace"))]

@@ -37,7 +37,7 @@ pub(super) fn cluster(members: usize, copies: Copies) -> Facts {
         has_log: false,
         log_problem: None,
         certificate: None,
-        recent_doubt: None,
+        recent_unavailable: None,
         move_problem: None,
         stop_failure: None,
     }

@@ -1,6 +1,6 @@
 //! The troubleshooting page has the words of every risk.
 
-use protocol::{Copies, Doubt, MemoryUse};
+use protocol::{Copies, MemoryUse, UnavailableReason};
 use transport::CertificateProblem;
 
 use super::RiskKind;
@@ -46,7 +46,7 @@ fn troubled_clusters() -> Vec<Facts> {
         cluster(1, TWO),
         Facts { silent: ["n3".into()].into(), ..healthy() },
         Facts { is_full: true, has_evicted_users: true, ..healthy() },
-        Facts { recent_doubt: Some(Doubt::NoAnswer), ..healthy() },
+        Facts { recent_unavailable: Some(UnavailableReason::NoAnswer), ..healthy() },
     ];
     for problem in [
         CertificateProblem::Expired,

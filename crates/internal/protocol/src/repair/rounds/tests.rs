@@ -42,7 +42,7 @@ fn running(repair: &mut Repair, number: u64) -> &mut Round {
 }
 
 /// A comparison in which this many slots differ, its number and its first requests.
-fn differing(count: usize) -> (Repair, u64, Vec<Step>) {
+fn differing(count: usize) -> (Repair, u64, Vec<RoundStep>) {
     let (mut repair, number) = started();
     running(&mut repair, number).note_differing(slots(count), NOW);
     let asked = steps(&mut repair);
@@ -54,13 +54,15 @@ fn differing(count: usize) -> (Repair, u64, Vec<Step>) {
 fn answer_lists(
     repair: &mut Repair,
     number: u64,
-    mut asked: Vec<Step>,
+    mut asked: Vec<RoundStep>,
     every_ms: usize,
 ) -> Vec<(Incarnation, RepairAction)> {
     let mut repeated = Vec::new();
     for ms in (0..=ROUND_REPEAT_MS).step_by(every_ms).skip(1) {
         let now = NOW.plus(ms);
-        let Step::Compare(slot, after) = asked.remove(0) else { panic!("expected a list request") };
+        let RoundStep::Compare(slot, after) = asked.remove(0) else {
+            panic!("expected a list request")
+        };
         running(repair, number).note_list(slot, after, [], None, now);
         asked.extend(steps_at(repair, now));
         repeated.extend(tick(repair, now));
@@ -68,11 +70,11 @@ fn answer_lists(
     repeated
 }
 
-fn steps(repair: &mut Repair) -> Vec<Step> {
+fn steps(repair: &mut Repair) -> Vec<RoundStep> {
     steps_at(repair, NOW)
 }
 
-fn steps_at(repair: &mut Repair, now: Time) -> Vec<Step> {
+fn steps_at(repair: &mut Repair, now: Time) -> Vec<RoundStep> {
     let [empty, _] = stores();
     std::iter::from_fn(|| repair.next_step(PEER, &empty, now)).map(|(_, step)| step).collect()
 }
@@ -85,18 +87,18 @@ fn a_comparison_ends_when_everything_listed_has_arrived() {
     assert!(steps(&mut repair).is_empty(), "the peer has not sent its digests");
     running(&mut repair, number).note_differing(slots(1), NOW);
     let slot = key(0, 0).slot();
-    assert_eq!(steps(&mut repair), [Step::Compare(slot, None)]);
+    assert_eq!(steps(&mut repair), [RoundStep::Compare(slot, None)]);
     let round = running(&mut repair, number);
     assert!(round.awaits(slot, None) && !round.awaits(slot, Some(key(0, 1))));
     round.note_list(slot, None, [(key(0, 1), 9)], Some(key(0, 1)), NOW);
-    let expected = [Step::Need(1, vec![key(0, 1)]), Step::Compare(slot, Some(key(0, 1)))];
+    let expected = [RoundStep::Need(1, vec![key(0, 1)]), RoundStep::Compare(slot, Some(key(0, 1)))];
     assert_eq!(steps(&mut repair), expected);
     running(&mut repair, number).note_list(slot, Some(key(0, 1)), [], None, NOW);
     assert!(steps(&mut repair).is_empty(), "a session is still awaited");
     assert!(repair.round_needing(PEER, 7).is_none());
     let round = repair.round_needing(PEER, 1).expect("a pending request");
     assert!(round.note_supply(1, Vec::new(), NOW));
-    assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
+    assert_eq!(steps(&mut repair), [RoundStep::Complete(u64::MAX)]);
     assert!(repair.round_mut(PEER, number).is_none());
 }
 
@@ -105,7 +107,7 @@ fn a_comparison_ends_when_everything_listed_has_arrived() {
 fn equal_sides_are_done_at_once() {
     let (mut repair, number) = started();
     running(&mut repair, number).note_differing(Vec::new(), NOW);
-    assert_eq!(steps(&mut repair), [Step::Complete(u64::MAX)]);
+    assert_eq!(steps(&mut repair), [RoundStep::Complete(u64::MAX)]);
 }
 
 /// Tests rule pull-repair (R1): what another peer has sent meanwhile is not requested.
@@ -115,7 +117,7 @@ fn data_received_from_another_peer_is_not_requested() {
     let ([empty, full], slots) = (stores(), slots(2));
     running(&mut repair, number).note_differing(slots.clone(), NOW);
     let next = repair.next_step(PEER, &full, NOW);
-    assert_eq!(next, Some((number, Step::Compare(slots[1].0, None))));
+    assert_eq!(next, Some((number, RoundStep::Compare(slots[1].0, None))));
     let hash = full.short_hash(key(0, 1)).expect("the session is stored");
     running(&mut repair, number).note_list(
         slots[1].0,
@@ -125,7 +127,7 @@ fn data_received_from_another_peer_is_not_requested() {
         NOW,
     );
     let next = repair.next_step(PEER, &full, NOW);
-    assert_eq!(next, Some((number, Step::Need(1, vec![key(0, 2)]))));
+    assert_eq!(next, Some((number, RoundStep::Need(1, vec![key(0, 2)]))));
     assert_eq!(repair.next_step(PEER, &empty, NOW), None);
 }
 
@@ -152,7 +154,7 @@ fn bound_need_keys_max_and_needs_in_flight_max() {
     running(&mut repair, number).note_list(key(0, 0).slot(), None, wanted, None, NOW);
     let needs: Vec<usize> = steps(&mut repair)
         .iter()
-        .map(|step| if let Step::Need(_, keys) = step { keys.len() } else { 0 })
+        .map(|step| if let RoundStep::Need(_, keys) = step { keys.len() } else { 0 })
         .collect();
     assert_eq!(needs, [NEED_KEYS_MAX; NEEDS_IN_FLIGHT_MAX]);
     let round = repair.round_needing(PEER, 1).expect("a pending request");
@@ -174,7 +176,7 @@ fn bound_list_keys_max_and_lists_in_flight_max() {
         NOW,
     );
     let compares = steps(&mut repair);
-    assert!(compares.iter().all(|step| matches!(step, Step::Need(..))), "{compares:?}");
+    assert!(compares.iter().all(|step| matches!(step, RoundStep::Need(..))), "{compares:?}");
 }
 
 /// Tests rule repair-budget (B4): deferred sessions are requested again at the next tick.
@@ -193,7 +195,7 @@ fn only_deferred_sessions_are_requested_again() {
     round.note_supply(1, vec![key(0, 2), key(9, 9)], NOW);
     assert!(steps(&mut repair).is_empty(), "deferred sessions wait for the next tick");
     tick(&mut repair, NOW.plus(50));
-    assert_eq!(steps(&mut repair), [Step::Need(2, vec![key(0, 2)])]);
+    assert_eq!(steps(&mut repair), [RoundStep::Need(2, vec![key(0, 2)])]);
 }
 
 /// Tests rule pull-repair (R1): a lost request is repeated.
@@ -201,7 +203,7 @@ fn only_deferred_sessions_are_requested_again() {
 fn bound_round_repeat_ms() {
     let (mut repair, number) = started();
     assert!(tick(&mut repair, NOW.plus(ROUND_REPEAT_MS - 1)).is_empty());
-    let root = [(PEER, RepairAction::Repeat(number, Step::Root))];
+    let root = [(PEER, RepairAction::Repeat(number, RoundStep::Root))];
     assert_eq!(tick(&mut repair, NOW.plus(ROUND_REPEAT_MS)), root);
     assert!(tick(&mut repair, NOW.plus(2 * ROUND_REPEAT_MS - 1)).is_empty());
     assert_eq!(tick(&mut repair, NOW.plus(2 * ROUND_REPEAT_MS)), root);
@@ -225,7 +227,7 @@ fn a_lost_need_is_repeated_while_lists_are_answered() {
     running(&mut repair, number).note_list(slots(1)[0].0, None, [(key(0, 1), 9)], None, NOW);
     let mut later = steps(&mut repair);
     let lost = later.remove(0);
-    assert_eq!(lost, Step::Need(1, vec![key(0, 1)]));
+    assert_eq!(lost, RoundStep::Need(1, vec![key(0, 1)]));
     asked.remove(0);
     asked.extend(later);
     let repeated = answer_lists(&mut repair, number, asked, 5);
@@ -239,7 +241,7 @@ fn a_slow_answer_is_not_requested_twice() {
     for (index, step) in (1..).zip(asked) {
         let now = NOW.plus(index * (ROUND_REPEAT_MS - 1));
         assert_eq!(tick(&mut repair, now), [], "{index} of {LISTS_IN_FLIGHT_MAX}");
-        let Step::Compare(slot, after) = step else { panic!("expected a list request") };
+        let RoundStep::Compare(slot, after) = step else { panic!("expected a list request") };
         running(&mut repair, number).note_list(slot, after, [], None, now);
     }
 }

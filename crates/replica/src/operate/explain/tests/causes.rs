@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
-use protocol::Doubt;
+use protocol::UnavailableReason;
 use protocol::persistence::Unrestored;
 use session::{Slot, Time};
 use tokio::time::Instant;
@@ -39,18 +39,21 @@ impl Visit {
     }
 
     /// Returns the status of `/health`.
-    async fn assert_all_name(&mut self, doubt: Doubt) -> StatusCode {
+    async fn assert_all_name(&mut self, reason: UnavailableReason) -> StatusCode {
         let response = self.browser.get(&self.app, "/").await;
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
-        assert_eq!(*response.body(), format!("the session cannot be read now: {doubt}; try again"));
+        assert_eq!(
+            *response.body(),
+            format!("the session cannot be read now: {reason}; try again")
+        );
 
         let health = self.browser.get(&self.app, "/health").await;
-        assert!(health.body().ends_with(&doubt.to_string()), "{}", health.body());
+        assert!(health.body().ends_with(&reason.to_string()), "{}", health.body());
 
         let cookies = self.browser.cookies.iter().map(|(name, value)| format!("{name}={value}; "));
         let explained = self.replica.explain(&String::from_iter(cookies)).await.unwrap();
         assert_eq!(explained[0]["state"], "unavailable");
-        assert_eq!(explained[0]["why"], format!("requests get 503: {doubt}"));
+        assert_eq!(explained[0]["why"], format!("requests get 503: {reason}"));
         health.status()
     }
 }
@@ -60,7 +63,7 @@ async fn another_cluster_is_named_while_it_may_have_the_session() {
     let mut visit = Visit::without_session().await;
     visit.replica.shared.driver.expect_other_cluster(LONG);
     assert_eq!(visit.replica.health(), Health::Ready, "no request has failed");
-    assert_eq!(visit.assert_all_name(Doubt::OtherCluster).await, StatusCode::OK);
+    assert_eq!(visit.assert_all_name(UnavailableReason::OtherCluster).await, StatusCode::OK);
 
     visit.replica.shared.driver.expect_other_cluster(Duration::ZERO);
     assert_eq!(visit.replica.health(), Health::Ready);
@@ -71,7 +74,7 @@ async fn another_cluster_is_named_while_it_may_have_the_session() {
 async fn logs_are_named_while_they_may_have_the_session() {
     let mut visit = Visit::without_session().await;
     visit.replica.shared.driver.expect_sessions(Unrestored::Awaited);
-    assert_eq!(visit.assert_all_name(Doubt::Logs).await, StatusCode::OK);
+    assert_eq!(visit.assert_all_name(UnavailableReason::Logs).await, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -79,8 +82,14 @@ async fn a_cause_of_the_whole_node_comes_before_that_of_the_shard() {
     let mut visit = Visit::without_session().await;
     visit.replica.shared.driver.expect_other_cluster(LONG);
     visit.replica.shared.driver.handle_resumed(Instant::now() + LONG);
-    assert_eq!(visit.assert_all_name(Doubt::Paused).await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(
+        visit.assert_all_name(UnavailableReason::Paused).await,
+        StatusCode::SERVICE_UNAVAILABLE
+    );
 
     visit.replica.shared.driver.close();
-    assert_eq!(visit.assert_all_name(Doubt::Draining).await, StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(
+        visit.assert_all_name(UnavailableReason::Draining).await,
+        StatusCode::SERVICE_UNAVAILABLE
+    );
 }

@@ -1,4 +1,4 @@
-//! Decides when the machine may rest: it then needs a tick only for each repetition of its status,
+//! Decides when the machine may idle: it then needs a tick only for each repetition of its status,
 //! and no step for a status that says nothing new.
 
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::inputs::Stage;
 use crate::knowledge::Knowledge;
 
-/// The machine rests only this long after the last news. By then the short waits that follow from it
+/// The machine idles only this long after the last news. By then the short waits that follow from it
 /// are over, such as those for the first answer of a member and for the choice of the voters.
-pub(crate) const REST_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(5);
 
 /// A status that is older has missed a repetition. The timeouts for silent nodes are longer, so all
 /// of them are measured with the usual ticks.

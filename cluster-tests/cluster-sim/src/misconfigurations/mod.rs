@@ -1,10 +1,11 @@
-//! The scenario in which an operator makes one slip, and later takes it back.
+//! The scenario in which an operator makes one mistake, and later takes it back.
 //!
 //! Visitors use the ready nodes all the time. None may be signed out or refused, unless the setting
 //! asks for it or memory forces it. A danger that lasts must show in `/health`. In the end every
 //! node says `ok` again, and serves every visitor.
 //!
-//! Consecutive seeds take the slips in turn: first rolled out to all nodes, then on one node.
+//! Consecutive seeds take the misconfigurations in turn: first rolled out to all nodes, then on one
+//! node.
 
 mod dangers;
 mod table;
@@ -20,10 +21,10 @@ use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, Mode, RETURN_WITHIN};
 use crate::network::both_ways;
 use crate::orchestrator::{Kind, Orchestrator, Revision, Strategy, fill};
 use crate::scenario::{SECOND, one_of};
-use table::{Outage, SLIPS, SMALL_MEMORY, Slip};
+use table::{MISCONFIGURATIONS, Misconfiguration, Outage, SMALL_MEMORY};
 
-/// A slip stays at least this long: more than `limits.repair_interval`.
-const SLIP_TIME: Duration = Duration::from_secs(12);
+/// A misconfiguration stays at least this long: more than `limits.repair_interval`.
+const MISCONFIGURATION_TIME: Duration = Duration::from_secs(12);
 
 /// A danger that lasts this long must be reported. Shorter ones are a part of every rollout.
 const REPORTED_WITHIN: Duration = Duration::from_secs(60);
@@ -32,10 +33,11 @@ const MIB: usize = 1 << 20;
 
 pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     table::check_covers_all_keys()?;
-    let slip = SLIPS[cluster.seed as usize % SLIPS.len()];
-    let setup = Setup::draw(slip, cluster.seed as usize / SLIPS.len());
-    info!("{slip:?}, {setup:?}");
-    make_and_take_back(cluster, slip, setup).with_context(|| format!("{slip:?}, {setup:?}"))
+    let misconfiguration = MISCONFIGURATIONS[cluster.seed as usize % MISCONFIGURATIONS.len()];
+    let setup = Setup::draw(misconfiguration, cluster.seed as usize / MISCONFIGURATIONS.len());
+    info!("{misconfiguration:?}, {setup:?}");
+    make_and_take_back(cluster, misconfiguration, setup)
+        .with_context(|| format!("{misconfiguration:?}, {setup:?}"))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -49,14 +51,16 @@ struct Setup {
 }
 
 impl Setup {
-    /// Four passes through the slips have both strategies, on all nodes and on one.
-    fn draw(slip: Slip, pass: usize) -> Self {
-        let nodes = match slip {
-            Slip::DeleteNode => 2,
-            Slip::Split => 4,
-            Slip::ScaleWithoutRoom => 5,
-            Slip::SmallMemory | Slip::Scale(_) => 3,
-            Slip::Deploy(..) | Slip::Invalid(_) | Slip::During(_) => one_of([2, 3, 3, 3]),
+    /// Four passes through the misconfigurations have both strategies, on all nodes and on one.
+    fn draw(misconfiguration: Misconfiguration, pass: usize) -> Self {
+        let nodes = match misconfiguration {
+            Misconfiguration::DeleteNode => 2,
+            Misconfiguration::Split => 4,
+            Misconfiguration::ScaleWithoutRoom => 5,
+            Misconfiguration::SmallMemory | Misconfiguration::Scale(_) => 3,
+            Misconfiguration::Deploy(..)
+            | Misconfiguration::Invalid(_)
+            | Misconfiguration::During(_) => one_of([2, 3, 3, 3]),
         };
         let (strategy, replaced) = match pass % 4 {
             0 => (Strategy::Surge, nodes),
@@ -64,31 +68,37 @@ impl Setup {
             2 => (Strategy::InPlace, nodes),
             _ => (Strategy::Surge, 1),
         };
-        let is_about_dns = matches!(slip, Slip::During(outage) if outage != Outage::Firewall);
+        let is_about_dns = matches!(misconfiguration, Misconfiguration::During(outage) if outage != Outage::Firewall);
         let needs_dns = is_about_dns || strategy == Strategy::Surge;
-        let has_logs = if let Slip::Deploy(settings, _) = slip {
+        let has_logs = if let Misconfiguration::Deploy(settings, _) = misconfiguration {
             settings[0].0.starts_with("persistence.") || fastrand::u8(..4) == 0
         } else {
             // Megabytes in a simulated log take long.
-            !matches!(slip, Slip::SmallMemory | Slip::ScaleWithoutRoom) && fastrand::u8(..4) == 0
+            !matches!(
+                misconfiguration,
+                Misconfiguration::SmallMemory | Misconfiguration::ScaleWithoutRoom
+            ) && fastrand::u8(..4) == 0
         };
         Self { nodes, replaced, strategy, has_dns: needs_dns || fastrand::bool(), has_logs }
     }
 
-    /// True if a node must not start with this slip.
-    fn refuses(self, slip: Slip) -> bool {
-        if let Slip::Deploy(settings, _) = slip {
+    /// True if a node must not start with this misconfiguration.
+    fn refuses(self, misconfiguration: Misconfiguration) -> bool {
+        if let Misconfiguration::Deploy(settings, _) = misconfiguration {
             // Several fixed members cannot keep session logs.
             return self.has_logs && settings[0].0 == "cluster.members";
         }
-        matches!(slip, Slip::Invalid(_))
+        matches!(misconfiguration, Misconfiguration::Invalid(_))
     }
 
-    fn form(self, cluster: &Cluster, slip: Slip) -> Result<()> {
+    fn form(self, cluster: &Cluster, misconfiguration: Misconfiguration) -> Result<()> {
         if !self.has_dns {
             cluster.set_seeds(0..self.nodes);
         }
-        if matches!(slip, Slip::During(Outage::Firewall | Outage::NameDeleted)) {
+        if matches!(
+            misconfiguration,
+            Misconfiguration::During(Outage::Firewall | Outage::NameDeleted)
+        ) {
             // These look like a first start, so only this keeps a node from founding a cluster alone.
             // The scenarios `silent-seeds` and `walled-surge` run without it.
             cluster.set("cluster.expect", 2);
@@ -97,11 +107,11 @@ impl Setup {
             cluster.keep_logs();
         }
         let mut bytes = 0;
-        if matches!(slip, Slip::ScaleWithoutRoom) {
+        if matches!(misconfiguration, Misconfiguration::ScaleWithoutRoom) {
             cluster.set("limits.memory", "16MiB");
             // Two survivors of five then get 156 % of their limit. Up to 125 %, they evict no user.
             bytes = 10 * MIB;
-        } else if matches!(slip, Slip::SmallMemory) {
+        } else if matches!(misconfiguration, Misconfiguration::SmallMemory) {
             bytes = 23 * MIB;
         }
         cluster.form(self.nodes)?;
@@ -111,29 +121,37 @@ impl Setup {
     }
 }
 
-fn make_and_take_back(cluster: &Cluster, slip: Slip, setup: Setup) -> Result<()> {
-    setup.form(cluster, slip)?;
+fn make_and_take_back(
+    cluster: &Cluster,
+    misconfiguration: Misconfiguration,
+    setup: Setup,
+) -> Result<()> {
+    setup.form(cluster, misconfiguration)?;
     let mut orchestrator = Orchestrator::new(cluster, setup.strategy);
     orchestrator.visitors.arrive()?;
     let mut operator = Operator { cluster, setup, orchestrator };
-    match slip {
-        Slip::Deploy(settings, asks) => operator.deploy(Revision { number: 2, settings, asks })?,
-        Slip::Invalid(settings) => operator.deploy(Revision { settings, ..Revision::SECOND })?,
-        Slip::SmallMemory => {
+    match misconfiguration {
+        Misconfiguration::Deploy(settings, asks) => {
+            operator.deploy(Revision { number: 2, settings, asks })?;
+        }
+        Misconfiguration::Invalid(settings) => {
+            operator.deploy(Revision { settings, ..Revision::SECOND })?;
+        }
+        Misconfiguration::SmallMemory => {
             operator.deploy(Revision { settings: SMALL_MEMORY, ..Revision::SECOND })?;
         }
-        Slip::During(outage) => operator.deploy_during(outage)?,
-        Slip::Split => operator.split()?,
-        Slip::DeleteNode => operator.delete_node()?,
-        Slip::Scale(replicas) => operator.scale(replicas)?,
-        Slip::ScaleWithoutRoom => operator.scale_without_room()?,
+        Misconfiguration::During(outage) => operator.deploy_during(outage)?,
+        Misconfiguration::Split => operator.split()?,
+        Misconfiguration::DeleteNode => operator.delete_node()?,
+        Misconfiguration::Scale(replicas) => operator.scale(replicas)?,
+        Misconfiguration::ScaleWithoutRoom => operator.scale_without_room()?,
     }
     let is_refused = operator.orchestrator.has_failed_start;
-    ensure!(is_refused == setup.refuses(slip), "the start is refused: {is_refused}");
+    ensure!(is_refused == setup.refuses(misconfiguration), "the start is refused: {is_refused}");
     operator.check_all_is_well()
 }
 
-/// Each method makes a slip, lets it last, and takes it back.
+/// Each method makes a mistake, lets it last, and takes it back.
 struct Operator<'a> {
     cluster: &'a Cluster,
     setup: Setup,
@@ -210,15 +228,15 @@ impl Operator<'_> {
                 ensure!(status.health != "ok", "{} drops sessions, and says \"ok\"", status.name);
             }
         }
-        ensure!(has_evicted, "all sessions fit, so this was no slip");
+        ensure!(has_evicted, "all sessions fit, so this was no misconfiguration");
         self.orchestrator.scale(self.setup.nodes)
     }
 
     fn let_it_last(&mut self) -> Result<()> {
-        self.orchestrator.serve(SLIP_TIME, || false)?;
-        // Most slips are no danger, and need not cost a whole minute.
+        self.orchestrator.serve(MISCONFIGURATION_TIME, || false)?;
+        // Most misconfigurations are no danger, and need not cost a whole minute.
         if dangers::check_reported(self.cluster, &self.orchestrator.ready_nodes()).is_err() {
-            self.orchestrator.serve(REPORTED_WITHIN - SLIP_TIME, || false)?;
+            self.orchestrator.serve(REPORTED_WITHIN - MISCONFIGURATION_TIME, || false)?;
         }
         // This covers the users who only fill the memory.
         for node in self.cluster.running() {
@@ -232,7 +250,11 @@ impl Operator<'_> {
 
     fn finish_rollout(&mut self, revision: Revision, count: usize) -> Result<()> {
         let is_done = self.orchestrator.roll_out(revision, count)?;
-        ensure!(is_done, "without the slip, the rollout stalls: {:?}", self.cluster.healths());
+        ensure!(
+            is_done,
+            "without the misconfiguration, the rollout stalls: {:?}",
+            self.cluster.healths()
+        );
         Ok(())
     }
 
@@ -240,7 +262,7 @@ impl Operator<'_> {
         let cluster = self.cluster;
         let are_ok = || cluster.healths().iter().all(|(_, health)| health == "ok");
         let are_ok = self.orchestrator.serve(RETURN_WITHIN + HEALS_WITHIN, are_ok)?;
-        ensure!(are_ok, "without the slip, the nodes say {:?}", cluster.healths());
+        ensure!(are_ok, "without the misconfiguration, the nodes say {:?}", cluster.healths());
         cluster.await_health(HEALS_WITHIN)?;
         cluster.running().into_iter().try_for_each(|node| self.orchestrator.visitors.check_on(node))
     }

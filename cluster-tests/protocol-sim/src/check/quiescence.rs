@@ -1,4 +1,4 @@
-//! What must hold in calm: under load, after the load, and at the end.
+//! What must hold in quiescence: under load, after the load, and at the end.
 
 use protocol::StateRef;
 use protocol::limits::{REPAIR_INTERVAL_MS, USER_LIMIT_GRACE_MS};
@@ -16,12 +16,12 @@ const FINAL_US: u64 = 14_000_000;
 const FINAL_SLOW_US: u64 = 10_000_000;
 
 impl Simulation {
-    /// Calm under load: all hosts become members again in time, and serve requests.
-    pub(crate) fn check_calm(&mut self) -> Result<(), Violation> {
+    /// Quiescence under load: all hosts become members again in time, and serve requests.
+    pub(crate) fn check_quiescence(&mut self) -> Result<(), Violation> {
         if self.scenario.is_agreed() {
             let slow = [FaultKind::Slow, FaultKind::SmallBudget, FaultKind::SmallOutbox];
             let slow = self.has_any(&slow);
-            let until = self.calm_since_us + FINAL_US + if slow { FINAL_SLOW_US } else { 0 };
+            let until = self.quiescent_since_us + FINAL_US + if slow { FINAL_SLOW_US } else { 0 };
             while let Some(detail) = self.pending_change() {
                 if self.now_us >= until {
                     return Err(Violation::new("L-FINAL", detail));
@@ -47,7 +47,7 @@ impl Simulation {
 
     // --- after the load ---
 
-    /// S1, R1: ten seconds of calm are enough to catch up, even under load.
+    /// S1, R1: ten seconds of quiescence are enough to catch up, even under load.
     pub(crate) fn check_after_load(&mut self) -> Result<(), Violation> {
         self.check_goodput()?;
         for host in &self.hosts {

@@ -1,11 +1,11 @@
 //! Why this node answers "unavailable". It tells the shards who else may have sessions, and finds
-//! the [`Doubt`]s that concern all of them. A 503, `/health` and `sessions explain` get their cause
-//! here.
+//! the [`UnavailableReason`]s that concern all of them. A 503, `/health` and `sessions explain` get
+//! their cause here.
 
 use std::time::Duration;
 
 use protocol::persistence::Unrestored;
-use protocol::{ClockState, Doubt};
+use protocol::{ClockState, UnavailableReason};
 use session::Incarnation;
 use tokio::time::Instant;
 
@@ -14,70 +14,80 @@ use super::{Driver, millis};
 use crate::config::shared;
 
 /// `/health` names the cause of a 503 for this time at most: longer than the interval of a probe.
-const DOUBT_SHOWN: Duration = Duration::from_secs(15);
+const REASON_SHOWN: Duration = Duration::from_secs(15);
 
 impl Driver {
     /// Why this node as a whole cannot serve every session; `None` if it is ready.
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    pub(crate) fn unavailable_reason(&self) -> Option<UnavailableReason> {
         if self.is_closed() {
-            return Some(Doubt::Draining);
+            return Some(UnavailableReason::Draining);
         }
         if !self.is_member() {
-            return Some(Doubt::Joining);
+            return Some(UnavailableReason::Joining);
         }
-        self.pause_doubt()
-            .or_else(|| self.clock_doubt())
-            .or_else(|| self.majority.doubt())
-            .or_else(|| self.catch_up_doubt())
-            .or_else(|| self.hold_doubt())
+        self.pause_reason()
+            .or_else(|| self.clock_reason())
+            .or_else(|| self.majority.unavailable_reason())
+            .or_else(|| self.catch_up_reason())
+            .or_else(|| self.hold_reason())
     }
 
     /// A request fails, and its shard gives this reason. Returns the cause to name: one of the
     /// whole node comes first, as in `/health`.
-    pub(super) fn note_doubt(&self, of_shard: Doubt) -> Doubt {
-        let doubt = self.doubt().unwrap_or_else(|| {
-            *self.last_doubt.lock() = Some((of_shard, Instant::now()));
+    pub(super) fn note_unavailable(&self, of_shard: UnavailableReason) -> UnavailableReason {
+        let reason = self.unavailable_reason().unwrap_or_else(|| {
+            *self.last_unavailable.lock() = Some((of_shard, Instant::now()));
             of_shard
         });
-        tracing::debug!("a session is unavailable: {doubt}");
-        doubt
+        tracing::debug!("a session is unavailable: {reason}");
+        reason
     }
 
     /// Why a recent request has failed on this ready node, if the next one may fail too.
-    pub(crate) fn recent_doubt(&self) -> Option<Doubt> {
-        let (doubt, at) = (*self.last_doubt.lock())?;
-        (at.elapsed() < DOUBT_SHOWN && self.shard_doubt().is_some()).then_some(doubt)
+    pub(crate) fn recent_unavailable(&self) -> Option<UnavailableReason> {
+        let (reason, at) = (*self.last_unavailable.lock())?;
+        (at.elapsed() < REASON_SHOWN && self.shard_unavailable_reason().is_some()).then_some(reason)
     }
 
     /// Who else may have sessions. All shards know the same of that.
-    pub(crate) fn shard_doubt(&self) -> Option<Doubt> {
-        self.shards[0].lock().node.doubt(self.clock.now())
+    pub(crate) fn shard_unavailable_reason(&self) -> Option<UnavailableReason> {
+        self.shards[0].lock().node.unavailable_reason(self.clock.now())
     }
 
-    fn pause_doubt(&self) -> Option<Doubt> {
+    fn pause_reason(&self) -> Option<UnavailableReason> {
         let all_answer = || self.unreachable_members().is_empty();
-        self.pause_recovery.lock().is_active(Instant::now(), all_answer).then_some(Doubt::Paused)
+        self.pause_recovery
+            .lock()
+            .is_active(Instant::now(), all_answer)
+            .then_some(UnavailableReason::Paused)
     }
 
-    fn clock_doubt(&self) -> Option<Doubt> {
+    fn clock_reason(&self) -> Option<UnavailableReason> {
         let cluster = self.peers.cluster();
         let ClockState::Wrong { cluster_ahead_ms } = cluster.liveness.clock() else { return None };
-        Some(Doubt::WrongClock { cluster_ahead_ms, members: cluster.view.members.len() })
+        Some(UnavailableReason::WrongClock {
+            cluster_ahead_ms,
+            members: cluster.view.members.len(),
+        })
     }
 
-    fn catch_up_doubt(&self) -> Option<Doubt> {
+    fn catch_up_reason(&self) -> Option<UnavailableReason> {
         let mut members = 0;
         let mut is_synced = true;
         self.for_each_shard(|node| {
             is_synced &= node.is_synced();
             members = members.max(node.sync_pending());
         });
-        (!is_synced).then_some(Doubt::CatchingUp { members })
+        (!is_synced).then_some(UnavailableReason::CatchingUp { members })
     }
 
-    fn hold_doubt(&self) -> Option<Doubt> {
+    fn hold_reason(&self) -> Option<UnavailableReason> {
         let awaits_logs = *self.unrestored.lock() >= Unrestored::Awaited;
-        self.holds_requests().then_some(if awaits_logs { Doubt::Logs } else { Doubt::FirstMember })
+        self.holds_requests().then_some(if awaits_logs {
+            UnavailableReason::Logs
+        } else {
+            UnavailableReason::FirstMember
+        })
     }
 
     // --- what the membership task and the ticks report ---

@@ -1,4 +1,5 @@
-//! The slips: at least one for each key of the configuration, and some of DNS, firewalls and scaling.
+//! The misconfigurations: at least one for each key of the configuration, and some of DNS,
+//! firewalls and scaling.
 
 use anyhow::{Result, ensure};
 use replica::Config;
@@ -9,8 +10,9 @@ use crate::orchestrator::{Asks, Settings};
 const NEW_SECRET: &str = "'c47e02b9d1a8f6355e90ab17c3d24f68e1b5790a4c8d3f26b7e9015da2c6f483'";
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Slip {
-    /// A deploy with these settings. The first is the slip, and the others make it valid.
+pub(super) enum Misconfiguration {
+    /// A deploy with these settings. The first is the misconfiguration, and the others make it
+    /// valid.
     Deploy(Settings, Asks),
     /// A deploy with settings that keep a node from starting.
     Invalid(Settings),
@@ -38,29 +40,29 @@ pub(super) enum Outage {
     Firewall,
 }
 
-const fn deploy(settings: Settings) -> Slip {
-    Slip::Deploy(settings, Asks::Nothing)
+const fn deploy(settings: Settings) -> Misconfiguration {
+    Misconfiguration::Deploy(settings, Asks::Nothing)
 }
 
 pub(super) const SMALL_MEMORY: Settings = &[("limits.memory", "'16MiB'")];
 
 /// The most dangerous ones come first, because short campaigns have only the first seeds.
-pub(super) const SLIPS: &[Slip] = &[
+pub(super) const MISCONFIGURATIONS: &[Misconfiguration] = &[
     deploy(&[("cluster.secret", NEW_SECRET)]),
-    Slip::During(Outage::NameServerDown),
-    Slip::Split,
-    Slip::DeleteNode,
-    Slip::SmallMemory,
-    Slip::ScaleWithoutRoom,
-    Slip::Deploy(&[("session.max_per_user", "1")], Asks::OneDevice),
+    Misconfiguration::During(Outage::NameServerDown),
+    Misconfiguration::Split,
+    Misconfiguration::DeleteNode,
+    Misconfiguration::SmallMemory,
+    Misconfiguration::ScaleWithoutRoom,
+    Misconfiguration::Deploy(&[("session.max_per_user", "1")], Asks::OneDevice),
     deploy(&[("node.zone", "'eu-1'")]),
     // Without `expect`, an empty list asks the node to found a cluster alone.
     deploy(&[("cluster.seeds", "[]"), ("cluster.expect", "2")]),
-    Slip::During(Outage::NameDeleted),
-    Slip::During(Outage::StaleName),
-    Slip::During(Outage::Firewall),
-    Slip::Scale(1),
-    Slip::Scale(6),
+    Misconfiguration::During(Outage::NameDeleted),
+    Misconfiguration::During(Outage::StaleName),
+    Misconfiguration::During(Outage::Firewall),
+    Misconfiguration::Scale(1),
+    Misconfiguration::Scale(6),
     // Without `expect`, the last node of this rollout founds a cluster: no old node is left to find it.
     deploy(&[("cluster.seeds", "['nodse.test']"), ("cluster.expect", "2")]),
     deploy(&[("cluster.seeds", "['nodes.test:7002']")]),
@@ -74,9 +76,9 @@ pub(super) const SLIPS: &[Slip] = &[
     deploy(&[("node.drain_grace", "'5m'")]),
     deploy(&[("node.drain_timeout", "'1s'")]),
     deploy(&[("node.reload_interval", "'100ms'")]),
-    Slip::Invalid(&[("cluster.secret_file", "'missing'"), ("cluster.secret", UNSET)]),
+    Misconfiguration::Invalid(&[("cluster.secret_file", "'missing'"), ("cluster.secret", UNSET)]),
     deploy(&[("cluster.retired_secrets", NEW_SECRET)]),
-    Slip::Invalid(&[("cluster.retired_secrets_file", "'missing'")]),
+    Misconfiguration::Invalid(&[("cluster.retired_secrets_file", "'missing'")]),
     deploy(&[("cluster.expect", "30")]),
     deploy(&[("cluster.voters", "1")]),
     deploy(&[("cluster.voter_replace_after", "'1s'")]),
@@ -92,34 +94,37 @@ pub(super) const SLIPS: &[Slip] = &[
     deploy(&[("replication.ack", "'local'")]),
     deploy(&[("replication.ack", "'all'")]),
     deploy(&[("replication.ack_timeout", "'10ms'")]),
-    Slip::Deploy(&[("replication.ack_required", "true")], Asks::SecondCopy),
-    Slip::Deploy(&[("session.idle_timeout", "'1s'")], Asks::ShortSessions),
+    Misconfiguration::Deploy(&[("replication.ack_required", "true")], Asks::SecondCopy),
+    Misconfiguration::Deploy(&[("session.idle_timeout", "'1s'")], Asks::ShortSessions),
     deploy(&[("session.anonymous_idle_timeout", "'1s'")]),
-    Slip::Deploy(
+    Misconfiguration::Deploy(
         &[("session.absolute_timeout", "'2s'"), ("session.idle_timeout", "'2s'")],
         Asks::ShortSessions,
     ),
-    Slip::Deploy(&[("session.at_max", "'refuse'"), ("session.max_per_user", "1")], Asks::OneDevice),
-    Slip::Deploy(&[("session.attributes_max", "1")], Asks::SmallSessions),
-    Slip::Deploy(&[("session.session_bytes_max", "'1KiB'")], Asks::SmallSessions),
-    Slip::Invalid(&[("session.token_keys", "'missing'")]),
-    Slip::Deploy(&[("session.cookie.name", "'sid'")], Asks::OtherCookies),
+    Misconfiguration::Deploy(
+        &[("session.at_max", "'refuse'"), ("session.max_per_user", "1")],
+        Asks::OneDevice,
+    ),
+    Misconfiguration::Deploy(&[("session.attributes_max", "1")], Asks::SmallSessions),
+    Misconfiguration::Deploy(&[("session.session_bytes_max", "'1KiB'")], Asks::SmallSessions),
+    Misconfiguration::Invalid(&[("session.token_keys", "'missing'")]),
+    Misconfiguration::Deploy(&[("session.cookie.name", "'sid'")], Asks::OtherCookies),
     deploy(&[("session.cookie.token_name", "'version'")]),
     deploy(&[("session.cookie.former_name", "'sid'")]),
     deploy(&[("session.cookie.domain", "'example.com'")]),
     deploy(&[("session.cookie.path", "'/shop'")]),
     // The names gain the prefix `__Host-`, which is there to shut other cookies out.
-    Slip::Deploy(&[("session.cookie.secure", "true")], Asks::OtherCookies),
+    Misconfiguration::Deploy(&[("session.cookie.secure", "true")], Asks::OtherCookies),
     deploy(&[("session.cookie.same_site", "'strict'")]),
-    Slip::Invalid(&[("session.cookie.partitioned", "true")]),
+    Misconfiguration::Invalid(&[("session.cookie.partitioned", "true")]),
     deploy(&[("session.cookie.host_prefix", "false"), ("session.cookie.secure", "true")]),
     deploy(&[("persistence.dir", "'other'")]),
     deploy(&[("persistence.dir", UNSET)]),
     deploy(&[("persistence.max_age", "'1s'")]),
     deploy(&[("persistence.without_all_logs", "'restore'")]),
-    Slip::Invalid(&[("tls.ca", "'ca.pem'")]),
-    Slip::Invalid(&[("tls.cert", "'node.pem'")]),
-    Slip::Invalid(&[("tls.key", "'node.key'")]),
+    Misconfiguration::Invalid(&[("tls.ca", "'ca.pem'")]),
+    Misconfiguration::Invalid(&[("tls.cert", "'node.pem'")]),
+    Misconfiguration::Invalid(&[("tls.key", "'node.key'")]),
     deploy(&[("tls.revoked", "'missing'")]),
     deploy(SMALL_MEMORY),
     deploy(&[("limits.outbox_sessions_max", "100")]),
@@ -135,7 +140,7 @@ pub(super) const SLIPS: &[Slip] = &[
 
 const NEEDS_TCP: &str = "only the Redis port reads it, and TCP is not simulated";
 
-/// Keys without a slip, each with the reason.
+/// Keys without a misconfiguration, each with the reason.
 const LEFT_OUT: &[(&str, &str)] = &[
     ("app", "the library does not read it"),
     ("resp.buffers_bytes_max", NEEDS_TCP),
@@ -156,15 +161,17 @@ const LEFT_OUT: &[(&str, &str)] = &[
 /// Fails unless the tables name exactly the keys of the configuration.
 pub(super) fn check_covers_all_keys() -> Result<()> {
     let mut covered = Vec::from_iter(LEFT_OUT.iter().map(|(key, _)| *key));
-    for slip in SLIPS {
-        if let Slip::Deploy(settings, _) | Slip::Invalid(settings) = slip {
+    for misconfiguration in MISCONFIGURATIONS {
+        if let Misconfiguration::Deploy(settings, _) | Misconfiguration::Invalid(settings) =
+            misconfiguration
+        {
             covered.push(settings[0].0);
         }
     }
     let keys = Config::keys();
     for key in &keys {
         let is_covered = covered.contains(&key.as_str());
-        ensure!(is_covered, "{key} has no slip; add one, or a reason, to {}", file!());
+        ensure!(is_covered, "{key} has no misconfiguration; add one, or a reason, to {}", file!());
     }
     for key in covered {
         ensure!(keys.iter().any(|known| known == key), "{key} is no key of the configuration");

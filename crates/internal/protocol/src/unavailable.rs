@@ -1,12 +1,12 @@
 //! May a process that this node cannot hear have the session? Then the request gets "unavailable",
 //! which is 503, and not a wrong answer.
 //!
-//! A [`Doubt`] is the cause. Its text is the same in the response, the log, `/health` and
-//! `sessions explain`. Before a shard tells a client that something does not exist, it asks
-//! [`Doubts::about`] that [`Claim`]:
+//! An [`UnavailableReason`] is the cause. Its text is the same in the response, the log, `/health`
+//! and `sessions explain`. Before a shard tells a client that something does not exist, it asks
+//! [`OutsideHolders::why_uncertain`] about that [`Claim`]:
 //!
 //! ```text
-//! the claim                    is in doubt because of
+//! the claim                    is uncertain because of
 //! the session has expired      this clock
 //! the session is lost          a silent member, a log, another cluster, an absent member
 //! there is no such session     a log that the whole cluster needs
@@ -25,7 +25,7 @@ use std::fmt;
 use session::{Incarnation, Slot, Time, VersionVector};
 
 use crate::cluster::Cluster;
-use crate::limits::COMPANIONS_MS;
+use crate::limits::MERGING_MEMBERS_MS;
 use crate::liveness::ClockState;
 use crate::membership::{MemberName, View};
 use crate::persistence::Unrestored;
@@ -33,7 +33,7 @@ use crate::rules::{Rule, Rules};
 
 /// Why a node cannot answer a request now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Doubt {
+pub enum UnavailableReason {
     /// A member is suspected, and not yet presumed dead (rule V13).
     SilentMember,
     /// A removed process may return with its data (rule V13).
@@ -42,7 +42,7 @@ pub enum Doubt {
     /// (rule V16).
     OtherCluster,
     /// Members of this process's previous cluster have not followed it yet (rule V15).
-    Companions,
+    MergingMembers,
     /// Sessions may yet return from a log (rule J7).
     Logs,
     /// The members that were asked are not suspected, but the deadline has passed.
@@ -90,13 +90,15 @@ pub enum Doubt {
     UnprovenLogouts,
 }
 
-impl fmt::Display for Doubt {
+impl fmt::Display for UnavailableReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::SilentMember => f.write_str("a member that may hold sessions does not answer"),
             Self::AbsentMember => f.write_str("a removed member may return with its sessions"),
             Self::OtherCluster => f.write_str("nodes outside of this cluster may hold sessions"),
-            Self::Companions => f.write_str("the members of a merging cluster are still joining"),
+            Self::MergingMembers => {
+                f.write_str("the members of a merging cluster are still joining")
+            }
             Self::Logs => f.write_str("sessions are not back from the session logs yet"),
             Self::NoAnswer => f.write_str("a node that may hold sessions did not answer in time"),
             Self::UncheckedClock => f.write_str("comparing the clock with the other members"),
@@ -151,7 +153,7 @@ pub(crate) enum Claim<'a> {
 
 /// The processes outside of the view that may have sessions. This outlives a membership.
 #[derive(Clone, Default, Hash)]
-pub(crate) struct Doubts {
+pub(crate) struct OutsideHolders {
     /// Removed processes that may return, and since when this node knows that (rule V13).
     absent: BTreeMap<Incarnation, Time>,
     /// Until when another cluster may hold sessions that this one lacks (rule V16).
@@ -161,21 +163,28 @@ pub(crate) struct Doubts {
     /// What may yet return from logs (rule J7).
     pub(crate) unrestored: Unrestored,
     /// Members of this process's previous cluster that have not followed it yet (rule V15).
-    companions: Vec<MemberName>,
+    merging_members: Vec<MemberName>,
 }
 
-impl Doubts {
+impl OutsideHolders {
     /// Why the claim may be wrong; `None` if the shard may make it.
     // Rules wait-for-absent (V13), unknown-is-not-absent (V16), unrestored-is-not-absent (J7),
     // wrong-clock (H3), report-lost-writes (K3), range-reads (N5).
-    pub(crate) fn about(&self, claim: Claim<'_>, cluster: &Cluster, now: Time) -> Option<Doubt> {
+    pub(crate) fn why_uncertain(
+        &self,
+        claim: Claim<'_>,
+        cluster: &Cluster,
+        now: Time,
+    ) -> Option<UnavailableReason> {
         let rules = cluster.rules;
-        let other_cluster = (now < self.other_cluster_until).then_some(Doubt::OtherCluster);
-        let majority = self.is_minority.then_some(Doubt::OtherCluster);
-        let awaited_logs = self.awaits_logs(rules).then_some(Doubt::Logs);
-        let needed_logs = (self.unrestored == Unrestored::Needed).then_some(Doubt::Logs);
+        let other_cluster =
+            (now < self.other_cluster_until).then_some(UnavailableReason::OtherCluster);
+        let majority = self.is_minority.then_some(UnavailableReason::OtherCluster);
+        let awaited_logs = self.awaits_logs(rules).then_some(UnavailableReason::Logs);
+        let needed_logs =
+            (self.unrestored == Unrestored::Needed).then_some(UnavailableReason::Logs);
         match claim {
-            Claim::Expired => clock_doubt(cluster),
+            Claim::Expired => unreliable_clock(cluster),
             Claim::SessionLost => silent_member(cluster, now)
                 .or(awaited_logs)
                 .or_else(|| other_cluster.filter(|_| !rules.off(Rule::OtherClusterAwaited)))
@@ -204,8 +213,8 @@ impl Doubts {
     /// True while members of this process's previous cluster may be about to follow it, with
     /// sessions and writes that no member has yet. Reads wait for them.
     // Rule requests-outlast-removal (V15).
-    pub(crate) fn awaits_companions(&self, cluster: &Cluster, now: Time) -> bool {
-        !self.companions.is_empty() && now.since(cluster.joined()) < COMPANIONS_MS
+    pub(crate) fn awaits_merging_members(&self, cluster: &Cluster, now: Time) -> bool {
+        !self.merging_members.is_empty() && now.since(cluster.joined()) < MERGING_MEMBERS_MS
     }
 
     /// True while sessions are about to return from logs.
@@ -226,15 +235,15 @@ impl Doubts {
 
     /// This process, last a member of `earlier`, joins in `view`.
     pub(crate) fn handle_join(&mut self, earlier: &View, view: &View) {
-        self.companions.clear();
+        self.merging_members.clear();
         if earlier.generation != view.generation {
-            self.companions.extend(earlier.members.iter().map(|member| member.name.clone()));
+            self.merging_members.extend(earlier.members.iter().map(|member| member.name.clone()));
         }
     }
 
-    /// Notes which removed processes may return, and which companions have arrived.
+    /// Notes which removed processes may return, and which merging members have arrived.
     pub(crate) fn handle_view(&mut self, view: &View, now: Time) {
-        self.companions.retain(|name| view.members.iter().all(|member| member.name != *name));
+        self.merging_members.retain(|name| view.members.iter().all(|member| member.name != *name));
         self.absent.retain(|absent, _| view.absent.iter().any(|it| it.incarnation == *absent));
         for member in &view.absent {
             self.absent.entry(member.incarnation).or_insert(now);
@@ -246,24 +255,25 @@ impl Doubts {
         cluster: &Cluster,
         now: Time,
         may_know: impl Fn(Incarnation) -> bool,
-    ) -> Option<Doubt> {
+    ) -> Option<UnavailableReason> {
         let mut awaited = self.absent.iter().filter(|(_, since)| cluster.may_return(**since, now));
-        awaited.any(|(absent, _)| may_know(*absent)).then_some(Doubt::AbsentMember)
+        awaited.any(|(absent, _)| may_know(*absent)).then_some(UnavailableReason::AbsentMember)
     }
 }
 
-fn silent_member(cluster: &Cluster, now: Time) -> Option<Doubt> {
+fn silent_member(cluster: &Cluster, now: Time) -> Option<UnavailableReason> {
     let is_silent = |peer| !cluster.is_reachable(peer) && !cluster.is_presumed_dead(peer, now);
-    cluster.peers().any(is_silent).then_some(Doubt::SilentMember)
+    cluster.peers().any(is_silent).then_some(UnavailableReason::SilentMember)
 }
 
-const fn clock_doubt(cluster: &Cluster) -> Option<Doubt> {
+const fn unreliable_clock(cluster: &Cluster) -> Option<UnavailableReason> {
     match cluster.clock_state {
         ClockState::Right => None,
-        ClockState::Unknown => Some(Doubt::UncheckedClock),
-        ClockState::Wrong { cluster_ahead_ms } => {
-            Some(Doubt::WrongClock { cluster_ahead_ms, members: cluster.view.members.len() })
-        }
+        ClockState::Unknown => Some(UnavailableReason::UncheckedClock),
+        ClockState::Wrong { cluster_ahead_ms } => Some(UnavailableReason::WrongClock {
+            cluster_ahead_ms,
+            members: cluster.view.members.len(),
+        }),
     }
 }
 
@@ -278,24 +288,28 @@ mod tests {
     use crate::options::Options;
 
     /// Process 1 in this view. All members answer.
-    fn member_of(view: View) -> (Doubts, Cluster) {
+    fn member_of(view: View) -> (OutsideHolders, Cluster) {
         let options = Options::new(Incarnation(1), member(1).name);
         let mut cluster = Cluster::new(&options, &view, false, NOW);
-        let mut doubts = Doubts::default();
-        doubts.handle_view(&view, NOW);
+        let mut holders = OutsideHolders::default();
+        holders.handle_view(&view, NOW);
         cluster.adopt(view, NOW);
         for peer in Vec::from_iter(cluster.peers()) {
             cluster.handle_reachable(peer, true, NOW);
         }
-        (doubts, cluster)
+        (holders, cluster)
     }
 
     fn pair() -> View {
         agreed(9, &[&[1, 2]])
     }
 
-    /// The doubts about the claims in the table of this module. Process 3 has made the writes.
-    fn about_all(doubts: &Doubts, cluster: &Cluster, now: Time) -> [Option<Doubt>; 5] {
+    /// The reasons against the claims in the table of this module. Process 3 has made the writes.
+    fn reasons(
+        holders: &OutsideHolders,
+        cluster: &Cluster,
+        now: Time,
+    ) -> [Option<UnavailableReason>; 5] {
         let writes = Timestamp { hlc: HybridTime::at(NOW), incarnation: Incarnation(3) }.into();
         let claims = [
             Claim::Expired,
@@ -304,17 +318,17 @@ mod tests {
             Claim::WritesLost(&writes),
             Claim::RangeComplete(key(0, 0).slot()),
         ];
-        claims.map(|claim| doubts.about(claim, cluster, now))
+        claims.map(|claim| holders.why_uncertain(claim, cluster, now))
     }
 
     #[test]
     fn a_silent_member_is_awaited_until_it_is_presumed_dead() {
-        let (doubts, mut cluster) = member_of(pair());
-        assert_eq!(about_all(&doubts, &cluster, NOW), [None; 5]);
+        let (holders, mut cluster) = member_of(pair());
+        assert_eq!(reasons(&holders, &cluster, NOW), [None; 5]);
         cluster.handle_reachable(Incarnation(2), false, NOW);
-        let silent = Some(Doubt::SilentMember);
-        assert_eq!(about_all(&doubts, &cluster, NOW), [None, silent, None, None, None]);
-        assert_eq!(about_all(&doubts, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
+        let silent = Some(UnavailableReason::SilentMember);
+        assert_eq!(reasons(&holders, &cluster, NOW), [None, silent, None, None, None]);
+        assert_eq!(reasons(&holders, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
     }
 
     #[test]
@@ -325,73 +339,76 @@ mod tests {
             incarnation: Incarnation(3),
             start: 3,
         });
-        let absent = Some(Doubt::AbsentMember);
-        let (doubts, cluster) = member_of(view.clone());
-        assert_eq!(about_all(&doubts, &cluster, NOW), [None, absent, None, None, None]);
+        let absent = Some(UnavailableReason::AbsentMember);
+        let (holders, cluster) = member_of(view.clone());
+        assert_eq!(reasons(&holders, &cluster, NOW), [None, absent, None, None, None]);
 
         view.generation = 8;
         view.losses.insert(key(0, 0).slot(), 8);
-        let (doubts, cluster) = member_of(view);
-        assert_eq!(about_all(&doubts, &cluster, NOW), [None, absent, None, absent, absent]);
-        assert_eq!(about_all(&doubts, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
+        let (holders, cluster) = member_of(view);
+        assert_eq!(reasons(&holders, &cluster, NOW), [None, absent, None, absent, absent]);
+        assert_eq!(reasons(&holders, &cluster, NOW.plus(RETURN_WITHIN_MS)), [None; 5]);
     }
 
     #[test]
     fn another_cluster_matters_until_its_time_is_up() {
-        let (mut doubts, cluster) = member_of(pair());
-        doubts.other_cluster_until = NOW.plus(1);
-        let other = Some(Doubt::OtherCluster);
-        assert_eq!(about_all(&doubts, &cluster, NOW), [None, other, None, other, other]);
-        assert_eq!(doubts.about(Claim::WritesLost(&VersionVector::new()), &cluster, NOW), None);
-        assert_eq!(about_all(&doubts, &cluster, NOW.plus(1)), [None; 5]);
+        let (mut holders, cluster) = member_of(pair());
+        holders.other_cluster_until = NOW.plus(1);
+        let other = Some(UnavailableReason::OtherCluster);
+        assert_eq!(reasons(&holders, &cluster, NOW), [None, other, None, other, other]);
+        assert_eq!(
+            holders.why_uncertain(Claim::WritesLost(&VersionVector::new()), &cluster, NOW),
+            None
+        );
+        assert_eq!(reasons(&holders, &cluster, NOW.plus(1)), [None; 5]);
     }
 
     #[test]
     fn a_minority_that_refuses_writes_never_gives_the_majority_up() {
-        let (mut doubts, mut cluster) = member_of(pair());
+        let (mut holders, mut cluster) = member_of(pair());
         cluster.handle_reachable(Incarnation(2), false, NOW);
-        doubts.is_minority = true;
-        let other = Some(Doubt::OtherCluster);
+        holders.is_minority = true;
+        let other = Some(UnavailableReason::OtherCluster);
         let later = NOW.plus(RETURN_WITHIN_MS);
-        assert_eq!(about_all(&doubts, &cluster, later), [None, other, None, other, None]);
+        assert_eq!(reasons(&holders, &cluster, later), [None, other, None, other, None]);
     }
 
     #[test]
     fn only_logs_that_are_needed_matter_without_a_token() {
-        let (mut doubts, cluster) = member_of(pair());
-        let logs = Some(Doubt::Logs);
+        let (mut holders, cluster) = member_of(pair());
+        let logs = Some(UnavailableReason::Logs);
         for (unrestored, expected) in [
             (Unrestored::Possible, [None; 5]),
             (Unrestored::Awaited, [None, logs, None, logs, None]),
             (Unrestored::Needed, [None, logs, logs, logs, logs]),
         ] {
-            doubts.unrestored = unrestored;
-            assert_eq!(about_all(&doubts, &cluster, NOW), expected, "{unrestored:?}");
+            holders.unrestored = unrestored;
+            assert_eq!(reasons(&holders, &cluster, NOW), expected, "{unrestored:?}");
         }
     }
 
     #[test]
     fn only_a_right_clock_says_that_a_session_has_expired() {
-        let (doubts, mut cluster) = member_of(pair());
-        let wrong = Doubt::WrongClock { cluster_ahead_ms: 5_000, members: 2 };
-        for (state, doubt) in [
-            (ClockState::Unknown, Doubt::UncheckedClock),
+        let (holders, mut cluster) = member_of(pair());
+        let wrong = UnavailableReason::WrongClock { cluster_ahead_ms: 5_000, members: 2 };
+        for (state, reason) in [
+            (ClockState::Unknown, UnavailableReason::UncheckedClock),
             (ClockState::Wrong { cluster_ahead_ms: 5_000 }, wrong),
         ] {
             cluster.clock_state = state;
-            assert_eq!(about_all(&doubts, &cluster, NOW), [Some(doubt), None, None, None, None]);
+            assert_eq!(reasons(&holders, &cluster, NOW), [Some(reason), None, None, None, None]);
         }
     }
 
     #[test]
-    fn companions_are_awaited_until_they_arrive_or_the_time_is_up() {
-        let (mut doubts, cluster) = member_of(pair());
+    fn merging_members_are_awaited_until_they_arrive_or_the_time_is_up() {
+        let (mut holders, cluster) = member_of(pair());
         let earlier = View { generation: 0, ..agreed(5, &[&[1, 3]]) };
-        doubts.handle_join(&earlier, &cluster.view);
-        doubts.handle_view(&cluster.view, NOW);
-        assert!(doubts.awaits_companions(&cluster, NOW));
-        assert!(!doubts.awaits_companions(&cluster, NOW.plus(COMPANIONS_MS)));
-        doubts.handle_view(&agreed(10, &[&[1, 2, 3]]), NOW);
-        assert!(!doubts.awaits_companions(&cluster, NOW));
+        holders.handle_join(&earlier, &cluster.view);
+        holders.handle_view(&cluster.view, NOW);
+        assert!(holders.awaits_merging_members(&cluster, NOW));
+        assert!(!holders.awaits_merging_members(&cluster, NOW.plus(MERGING_MEMBERS_MS)));
+        holders.handle_view(&agreed(10, &[&[1, 2, 3]]), NOW);
+        assert!(!holders.awaits_merging_members(&cluster, NOW));
     }
 }

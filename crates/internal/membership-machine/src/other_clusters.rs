@@ -10,36 +10,37 @@ use crate::knowledge::Knowledge;
 use crate::output::{Action, Output};
 
 /// After another cluster was last in sight, its members join within this time.
-const OTHER_CLUSTER_DOUBT: Duration = Duration::from_secs(3);
+const OTHER_CLUSTER_WAIT: Duration = Duration::from_secs(3);
 
 /// The nodes that may yet bring sessions.
 #[derive(Default)]
-pub(crate) struct Outsiders {
+pub(crate) struct OtherClusters {
     names: BTreeSet<MemberName>,
     /// True if there may be further ones, whose names this node does not know.
     are_incomplete: bool,
     last_seen: Option<Duration>,
 }
 
-impl Outsiders {
-    /// Begins or extends the doubt while outsiders are in sight, or a founder has not seen all.
+impl OtherClusters {
+    /// Begins or extends the wait while other clusters are in sight, or a founder has not seen all.
     // Rule unknown-is-not-absent (V16).
-    pub(crate) fn doubt(
+    pub(crate) fn extend_wait(
         &mut self,
         known: &Knowledge,
-        has_founded_blindly: bool,
+        has_founded_without_all_seeds: bool,
         output: &mut Output,
     ) {
         // Without a view, this node cannot tell its future cluster from another one.
         let Some(view) = known.cluster.view() else { return };
-        if self.last_seen.is_some_and(|at| known.now() >= at + OTHER_CLUSTER_DOUBT) {
+        if self.last_seen.is_some_and(|at| known.now() >= at + OTHER_CLUSTER_WAIT) {
             *self = Self::default();
         }
         let mut reached = known.reached_nodes();
-        let is_blind = |name| known.peers.status(name).is_some_and(|it| it.has_founded_blindly);
-        let is_any_blind = has_founded_blindly || reached.keys().any(is_blind);
+        let lacked_seeds =
+            |name| known.peers.status(name).is_some_and(|it| it.has_founded_without_all_seeds);
+        let are_seeds_missing = has_founded_without_all_seeds || reached.keys().any(lacked_seeds);
         reached.retain(|name, node| may_bring_sessions(known, name, node));
-        if reached.is_empty() && !is_any_blind {
+        if reached.is_empty() && !are_seeds_missing {
             return;
         }
         let is_stranger = |name: &MemberName| {
@@ -47,16 +48,16 @@ impl Outsiders {
                 && view.absent.iter().all(|it| it.name != *name)
         };
         let other_members = known.cluster.other_views().flat_map(|view| &view.members);
-        self.are_incomplete |= is_any_blind || reached.keys().any(is_stranger);
+        self.are_incomplete |= are_seeds_missing || reached.keys().any(is_stranger);
         self.names.extend(reached.into_keys());
         self.names.extend(other_members.map(|member| member.name.clone()));
         self.last_seen = Some(known.now());
-        output.push(Action::ExpectOtherCluster(OTHER_CLUSTER_DOUBT));
+        output.push(Action::ExpectOtherCluster(OTHER_CLUSTER_WAIT));
     }
 
-    /// Ends the doubt early, once all outsiders have joined and handed their sessions over.
+    /// Ends the wait early, once all their nodes have joined and handed their sessions over.
     // Rule unknown-is-not-absent (V16).
-    pub(crate) fn end_doubt(&mut self, known: &Knowledge, output: &mut Output) {
+    pub(crate) fn end_wait(&mut self, known: &Knowledge, output: &mut Output) {
         if self.last_seen.is_none() || self.are_incomplete || !known.shard_view.is_current() {
             return;
         }

@@ -4,51 +4,50 @@ use protocol::MembershipCommand;
 
 use super::node::WithoutMajority::Serve;
 use super::node::{Node, Peer, after};
-use crate::rest::REST_AFTER;
+use crate::idle::IDLE_AFTER;
 
-fn resting(name: &str) -> Node {
+fn idling(name: &str) -> Node {
     let mut node = Node::member(name, Serve);
-    node.run_for(REST_AFTER.as_secs());
-    assert!(rests(&node));
+    node.run_for(IDLE_AFTER.as_secs());
+    assert!(idles(&node));
     node
 }
 
-fn rests(node: &Node) -> bool {
-    node.machine.rest_until().is_some()
+fn idles(node: &Node) -> bool {
+    node.machine.idle_until().is_some()
 }
 
 fn peer<'a>(node: &'a mut Node, name: &str) -> &'a mut Peer {
     node.peers.get_mut(name).unwrap()
 }
 
-/// Tests rule idle-nodes-rest (D18).
+/// Tests rule idle-nodes-skip-ticks (D18).
 #[test]
-fn bound_rest_after() {
-    let mut node = resting("b");
+fn bound_idle_after() {
+    let mut node = idling("b");
     node.machine.handle_news();
-    node.run_for(REST_AFTER.as_secs() - 1);
-    assert!(!rests(&node));
+    node.run_for(IDLE_AFTER.as_secs() - 1);
+    assert!(!idles(&node));
     node.run_for(1);
-    assert!(rests(&node));
+    assert!(idles(&node));
 }
 
-/// Tests rule idle-nodes-rest (D18): the leader a awaits every status, and b only that of a.
+/// Tests rule idle-nodes-skip-ticks (D18): the leader a awaits every status, and b only that of a.
 #[test]
 fn bound_status_age_max() {
-    for (name, silent, goes_on_resting) in [("a", "c", false), ("b", "a", false), ("b", "c", true)]
-    {
-        let mut node = resting(name);
+    for (name, silent, goes_on_idling) in [("a", "c", false), ("b", "a", false), ("b", "c", true)] {
+        let mut node = idling(name);
         peer(&mut node, silent).is_held_up = true;
         (0..7).for_each(|_| node.tick());
-        assert!(rests(&node));
+        assert!(idles(&node));
         node.tick();
-        assert_eq!(rests(&node), goes_on_resting, "{name} does not hear {silent}");
+        assert_eq!(idles(&node), goes_on_idling, "{name} does not hear {silent}");
     }
 }
 
-/// Tests rule idle-nodes-rest (D18): these last longer than any news.
+/// Tests rule idle-nodes-skip-ticks (D18): these last longer than any news.
 #[test]
-fn it_does_not_rest_until_the_cluster_is_steady_again() {
+fn it_does_not_idle_until_the_cluster_is_steady_again() {
     fn draining(node: &Node) -> crate::ClusterSnapshot {
         after(node.snapshot(), &MembershipCommand::Drain { incarnation: node.incarnation_of("c") })
     }
@@ -61,9 +60,9 @@ fn it_does_not_rest_until_the_cluster_is_steady_again() {
         |node| node.machine.drain(),
     ];
     for (number, begin) in troubles.into_iter().enumerate() {
-        let mut node = resting("b");
+        let mut node = idling("b");
         begin(&mut node);
         node.tick();
-        assert!(!rests(&node), "{number}");
+        assert!(!idles(&node), "{number}");
     }
 }
