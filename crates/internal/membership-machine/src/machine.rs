@@ -390,9 +390,10 @@ impl MembershipMachine {
                 let members = known.cluster.members().len();
                 let in_reach = 1 + known.reached_nodes().len();
                 self.former_members.raise(known, members, &mut self.output);
+                let survivors = self.recover();
                 // Survivors with different views may recover at once, and share the restarted
                 // nodes. Only one of them can get most of all nodes.
-                if 2 * self.recover().len() <= members {
+                if 2 * survivors.len() <= members {
                     self.former_members.raise(&self.known, in_reach, &mut self.output);
                 }
             }

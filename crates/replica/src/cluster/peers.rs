@@ -163,8 +163,12 @@ impl PeerDirectory {
         names.by_incarnation.retain(|_, known| known.name != *name);
         names.by_name.remove(name);
         if let Some(incarnation) = incarnation {
-            let (asked, received) = Default::default();
-            let peer = Arc::new(Peer { name: name.clone(), incarnation, asked, received });
+            let peer = Arc::new(Peer {
+                name: name.clone(),
+                incarnation,
+                asked: AtomicBool::new(false),
+                received: AtomicBool::new(false),
+            });
             names.by_incarnation.insert(incarnation, peer.clone());
             names.by_name.insert(name.clone(), peer);
         }

@@ -366,7 +366,7 @@ impl Writer {
     }
 
     /// Before the process serves, and before it ends: begins a new log if the next process could
-    /// not use the present one. False if it could.
+    /// not use the present one. Returns true if a new log was needed.
     pub(super) fn begin_needed_log(&mut self) -> bool {
         let is_needed = self.needs_new_log();
         if is_needed {

@@ -172,7 +172,7 @@ impl Repository {
     /// Ends the remains of a failed creation, whose id no client learns. Best effort: if a session
     /// stays, it is never used and expires.
     fn abandon(&self, key: SessionKey, context: VersionVector) {
-        drop(self.end(key, context, EndReason::Rotated));
+        self.end_detached(key, context, EndReason::Rotated);
     }
 
     // --- the sessions that it replaces ---

@@ -48,7 +48,7 @@ impl Session {
         let Some(key) = working.found.key() else { return };
         let seen = working.found.seen.clone();
         drop(working);
-        drop(self.repository().end(key, seen, EndReason::Logout));
+        self.repository().end_detached(key, seen, EndReason::Logout);
     }
 
     /// Ends the session that the client named, although no node knew it: another cluster may.

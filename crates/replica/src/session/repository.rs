@@ -199,6 +199,11 @@ impl Repository {
         }
     }
 
+    /// Starts to end a session on all nodes, and does not wait for the result.
+    pub(super) fn end_detached(&self, key: SessionKey, context: VersionVector, reason: EndReason) {
+        drop(self.end(key, context, reason));
+    }
+
     /// Ends a session without its visitor; `None` if it has already ended.
     pub(crate) async fn force_end(&self, key: SessionKey) -> Result<Option<AckReport>, Failure> {
         self.end(key, VersionVector::new(), EndReason::Forced).await

@@ -174,7 +174,11 @@ impl Session {
                 cookie.sent = Sent::Valid(refreshed.token.clone());
                 cookie.change = CookieChange::Set((refreshed.token, expires));
                 if let Some(earlier) = &cookie.earlier_id {
-                    drop(repository.end(earlier.key(), VersionVector::new(), EndReason::Rotated));
+                    repository.end_detached(
+                        earlier.key(),
+                        VersionVector::new(),
+                        EndReason::Rotated,
+                    );
                 }
             }
             // The session has ended with it, and the browser may have newer cookies.

@@ -273,10 +273,9 @@ impl Node {
                 FetchMerge::FromFuture => return,
                 // The batch that it builds on was lost: request the whole copy.
                 FetchMerge::MissingBase => {
-                    self.pending_reads
-                        .get_mut(request)
-                        .into_iter()
-                        .for_each(|read| read.ask_for_full_copy(from));
+                    if let Some(read) = self.pending_reads.get_mut(request) {
+                        read.ask_for_full_copy(from);
+                    }
                     return self.advance_read(request, now);
                 }
             }

@@ -124,7 +124,7 @@ pub struct OwnLog {
     start: u64,
     /// The latest view, whether it lists this process or not.
     view: Option<View>,
-    /// Its processes, if it does.
+    /// The members of `view`; empty unless this process is one.
     members: Processes,
     /// Lists that were made in another view than this node's.
     early_lists: BTreeMap<MemberName, ProcessList>,

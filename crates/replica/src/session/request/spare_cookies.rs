@@ -70,7 +70,7 @@ impl<'r> SpareCookies<'r> {
     }
 
     /// The guest is the newer session. It replaces `named` if it has attributes, such as the code
-    /// from a link in a mail. A mere form is not worth the loss of a cart.
+    /// from a link in a mail. `named` stays if the guest has only a CSRF token.
     async fn open_guest(&self, named: &Session) -> Option<Session> {
         let (id, version_token) = self.guest().filter(|_| !named.working().is_just_replaced())?;
         let guest = Session::open(self.repository, id, Some(version_token)).await;
