@@ -13,7 +13,7 @@ use crate::number::Number;
 use crate::reading::Needs;
 use crate::record::{VALUE, field_register, read_field, write_field};
 use crate::writing::Restarts;
-use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, tally};
+use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, counters};
 
 /// What is added. It decides which values count as numbers.
 #[derive(Clone, Copy)]
@@ -102,8 +102,8 @@ impl<H: Host> Keyspace<H> {
         until: Instant,
     ) -> Result<Number> {
         let lock = usize::from(key.user().key().slot().number()) % ADDITION_LOCKS;
-        let turn = timeout_at(until, self.0.additions[lock].lock()).await;
-        let _turn = turn.map_err(|_| KeyspaceError::NotReady)?;
+        let locked = timeout_at(until, self.0.additions[lock].lock()).await;
+        let _guard = locked.map_err(|_| KeyspaceError::NotReady)?;
         let mut restarts = Restarts::new();
         loop {
             let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
@@ -115,10 +115,10 @@ impl<H: Host> Keyspace<H> {
             }
             let value = value_of(&entry, field)?;
             let sum = amount.added_to(value.as_deref())?;
-            if entry.is_sealed {
+            if entry.is_write_blocked {
                 return Ok(sum);
             }
-            match self.add_to_tally(key, &entry, field, value.is_some(), amount.number()).await {
+            match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
                 Ok(true) => return Ok(sum),
                 Ok(false) => restarts.pause().await?,
                 Err(KeyspaceError::Overflow) => {
@@ -130,7 +130,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// False if the record has ended.
-    async fn add_to_tally(
+    async fn add_to_counters(
         &self,
         key: Key<'_>,
         entry: &Entry,
@@ -140,7 +140,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<bool> {
         let register = field.map_or(VALUE, field_register);
         let record = entry.leading();
-        let mut edits = tally::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;
+        let mut edits = counters::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;
         let Some(field) = field else {
             // A new string gets no value, so a concurrent `SET` counts as the earlier command.
             return self.add((key, Kind::String), entry, record, edits).await;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use session::{AttributeName, AttributeValue, Edit, Time};
 
+use crate::counters::{self, Counters};
 use crate::limits::EMPTY_REUSED_MS;
 use crate::record::{self, NEVER, Record, Role, VALUE};
-use crate::tally::{self, Tallies};
 use crate::{KeyspaceError, Kind, Result};
 
 /// The state of a name at one time. Each list has the newest record first.
@@ -20,7 +20,7 @@ pub(crate) struct Entry {
     /// Records that will never count again. Markers come last: they must end last.
     pub(crate) dead: Vec<Record>,
     /// True if the name is final and was deleted.
-    pub(crate) is_sealed: bool,
+    pub(crate) is_write_blocked: bool,
     /// True if the key has expired, and its records have yet to be ended.
     pub(crate) has_expired: bool,
     /// The cluster time of this state.
@@ -38,10 +38,10 @@ impl Entry {
             (it.role == Role::Marker, Reverse(it.session.header.created))
         });
         let markers = records.iter().filter(|it| it.role == Role::Marker);
-        let sealed_until = markers.map(Record::end).max().unwrap_or_default();
+        let blocked_until = markers.map(Record::end).max().unwrap_or_default();
         // An earlier string must not appear again when the one that replaced it expires.
         let has_string_expired = latest_string(&records).is_some_and(|it| it.end() <= now);
-        let mut entry = Self { is_sealed: now < sealed_until, now, ..Self::default() };
+        let mut entry = Self { is_write_blocked: now < blocked_until, now, ..Self::default() };
         for record in records {
             let is_expired = record.end() <= now
                 || (has_string_expired && record.role == Role::Data(Kind::String));
@@ -49,7 +49,7 @@ impl Entry {
             match record.role {
                 Role::Marker if !is_expired => {}
                 Role::Marker => entry.dead.push(record),
-                Role::Data(_) if record.created() < sealed_until => entry.dead.push(record),
+                Role::Data(_) if record.created() < blocked_until => entry.dead.push(record),
                 Role::Data(_) if is_expired => {
                     entry.has_expired |= !is_empty;
                     entry.dead.push(record);
@@ -63,10 +63,10 @@ impl Entry {
         }
         entry.has_expired &= entry.live.is_empty();
         if let Some(latest) = latest_string(&entry.live)
-            && entry.live.iter().any(|it| tally::is_in_string(&it.session))
+            && entry.live.iter().any(|it| counters::is_in_string(&it.session))
         {
             let written = latest.session.attributes.register(VALUE.as_str());
-            entry.sum = Tallies::of_key(&entry.live).sum(&VALUE, written);
+            entry.sum = Counters::of_key(&entry.live).sum(&VALUE, written);
         }
         entry
     }
@@ -121,11 +121,11 @@ impl Entry {
                 }
             }
         }
-        let tallies = Tallies::of_key(&self.live);
+        let counters = Counters::of_key(&self.live);
         let with_sum = |name: &AttributeName, content: &AttributeValue| {
             let (field, value) =
-                record::read_field(name, content).filter(|_| !tallies.is_empty())?;
-            let sum = tallies.sum(name, Some(value))?;
+                record::read_field(name, content).filter(|_| !counters.is_empty())?;
+            let sum = counters.sum(name, Some(value))?;
             let Edit::SetRegister(_, content) = record::write_field(field, &sum) else {
                 return None;
             };

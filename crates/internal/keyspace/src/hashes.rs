@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{AttributeKind, AttributeName, AttributeValue, Edit};
 
 use crate::claims::WithoutTurn;
+use crate::counters::Counters;
 use crate::entry::Entry;
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::record::{field_register, read_field, write_field};
-use crate::tally::Tallies;
 use crate::writing::Restarts;
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
@@ -54,7 +54,7 @@ impl<H: Host> Keyspace<H> {
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
             self.check_growth(&entry, &registers, &edits)?;
-            if entry.is_sealed || self.write_fields(key, entry, &edits).await? {
+            if entry.is_write_blocked || self.write_fields(key, entry, &edits).await? {
                 return Ok(new);
             }
             restarts.pause().await?;
@@ -103,8 +103,8 @@ impl<H: Host> Keyspace<H> {
                 entry.expect(Kind::Hash)?;
             }
             let clearing = |record| {
-                let tallies = Tallies::of(record);
-                writes.iter().flat_map(|it| tallies.clear(it.name())).collect::<Vec<_>>()
+                let counters = Counters::of(record);
+                writes.iter().flat_map(|it| counters.clear(it.name())).collect::<Vec<_>>()
             };
             let record = entry.live.first();
             let mut edits = clearing(record.or_else(|| entry.reusable(Kind::Hash)));
@@ -150,9 +150,9 @@ impl<H: Host> Keyspace<H> {
                 record.session.content(name).kind() != AttributeKind::Absent
             };
             let held: Vec<&AttributeName> = removed.iter().filter(has).collect();
-            let tallies = Tallies::of([record]);
+            let counters = Counters::of([record]);
             for names in held.chunks(FIELDS_AT_ONCE) {
-                let mut edits: Vec<Edit> = names.iter().flat_map(|it| tallies.clear(it)).collect();
+                let mut edits: Vec<Edit> = names.iter().flat_map(|it| counters.clear(it)).collect();
                 edits.extend(names.iter().map(|name| Edit::Remove((*name).clone())));
                 self.edit(record, edits).await?;
             }

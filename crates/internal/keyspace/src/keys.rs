@@ -115,7 +115,7 @@ impl<H: Host> Keyspace<H> {
             let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
             let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
             let created = match condition {
-                Condition::IfAbsent if !replaced.is_sealed => {
+                Condition::IfAbsent if !replaced.is_write_blocked => {
                     self.create_sole(new, &replaced).await?
                 }
                 Condition::Always | Condition::IfAbsent | Condition::IfPresent => {
@@ -133,7 +133,7 @@ impl<H: Host> Keyspace<H> {
             }
             let newest = &source.live[0];
             if self.end(newest.key, newest.session.version.clone(), EndReason::Rotated).await? {
-                self.seal(key, &source).await?;
+                self.block_writes(key, &source).await?;
                 self.end_all(&source.live[1..], EndReason::Forced).await?;
                 self.end_all(&replaced.live, EndReason::Forced).await?;
                 return Ok(true);
@@ -186,10 +186,10 @@ impl<H: Host> Keyspace<H> {
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         // A write that finds the records gone must find the marker.
-        let lacked_memory = !self.seal(key, entry).await?;
+        let lacked_memory = !self.block_writes(key, entry).await?;
         self.end_all(&entry.live, EndReason::Logout).await?;
         if lacked_memory {
-            self.seal(key, entry).await?;
+            self.block_writes(key, entry).await?;
         }
         if self.host().may_restore_sessions() {
             self.end_unrestored(key, entry.now).await?;
@@ -207,8 +207,8 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Creates the marker of a final name; false if there is no room for it.
-    async fn seal(&self, key: Key<'_>, entry: &Entry) -> Result<bool> {
-        if entry.is_sealed || !(self.0.is_final)(key.name) {
+    async fn block_writes(&self, key: Key<'_>, entry: &Entry) -> Result<bool> {
+        if entry.is_write_blocked || !(self.0.is_final)(key.name) {
             return Ok(true);
         }
         let expiry = entry.now.plus(FINAL_MS);

@@ -18,13 +18,14 @@
 //!            large_sets finds the few that matter among hundreds
 //!            eviction tells the node which of them are read
 //! meaning    entry: what the records of a name mean together
-//! layout     record, elements, tally, number: how a session stores a record
+//! layout     record, elements, counters, number: how a session stores a record
 //! host       what all of this needs from the node
 //! ```
 
 mod additions;
 mod batches;
 mod claims;
+mod counters;
 mod elements;
 mod entry;
 mod events;
@@ -45,7 +46,6 @@ mod sets;
 mod sorted_sets;
 mod strings;
 mod sweep;
-mod tally;
 #[cfg(test)]
 mod test_host;
 mod turns;
@@ -64,7 +64,7 @@ pub use self::events::Message;
 pub use self::host::{Host, NewSession, Settings};
 pub use self::inspection::{KeyCount, RecordSummary};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
-pub use self::locks::{Life, SharedLock};
+pub use self::locks::{RecordId, SharedLock};
 pub use self::sorted_sets::{ScoreCounts, ScoreIf};
 
 /// The keys of all databases. Clones share them, and keep the node running.

@@ -92,7 +92,7 @@ pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(1);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How often a command looks for a key that a process outside of the cluster may hold.
-pub(crate) const DOUBT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Life of the lease under which a node runs the scripts of one key, in milliseconds. After a crash,
 /// the other nodes take over within the default of `resp.wait_max`.

@@ -21,7 +21,7 @@ const READERS_LINGER_MS: u64 = 60_000;
 
 /// Tells a key from one that is created under the same name after its deletion or expiry.
 #[derive(Clone, Copy)]
-pub struct Life(SessionKey);
+pub struct RecordId(SessionKey);
 
 /// A lock for one writer or many readers, as one of its users sees it.
 pub struct SharedLock<'a, H: Host> {
@@ -41,17 +41,22 @@ enum Writer {
 
 impl<H: Host> Keyspace<H> {
     /// The string of a key, and the id of the record that holds it.
-    pub async fn get_with_life(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, Life)>> {
+    pub async fn get_with_record_id(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, RecordId)>> {
         let entry = self.entry(key).await?;
-        let life = entry.live.first().map(|record| Life(record.key));
-        Ok(entry.string()?.map(<[u8]>::to_vec).zip(life))
+        let id = entry.live.first().map(|record| RecordId(record.key));
+        Ok(entry.string()?.map(<[u8]>::to_vec).zip(id))
     }
 
-    /// Changes the expiry of a key; false if this life of it is over. So a script that has checked
-    /// the token of a lock never changes the lock of the next holder.
-    pub async fn expire_life(&self, key: Key<'_>, life: Life, expiry: Expiry) -> Result<bool> {
-        let has_life = |entry: &Entry| Ok(entry.live.iter().any(|record| record.key == life.0));
-        self.expire_own(key, expiry, has_life).await
+    /// Changes the expiry of a key; false if the key no longer has this record. So a script that has
+    /// checked the token of a lock never changes the lock of the next holder.
+    pub async fn expire_if_same_record(
+        &self,
+        key: Key<'_>,
+        id: RecordId,
+        expiry: Expiry,
+    ) -> Result<bool> {
+        let has_record = |entry: &Entry| Ok(entry.live.iter().any(|record| record.key == id.0));
+        self.expire_own(key, expiry, has_record).await
     }
 
     /// Changes the expiry of a key for which `is_own` is true. It never changes a key that was
@@ -263,11 +268,11 @@ mod tests {
         keys.set(key, b"ada", after(10), Condition::IfAbsent).await.unwrap();
         let batch = keys.begin_script(keys.take_turns(&[key]).await.unwrap());
         let script = batch.keys();
-        let (_, life) = script.get_with_life(key).await.unwrap().unwrap();
+        let (_, id) = script.get_with_record_id(key).await.unwrap().unwrap();
         host.advance_clock(std::time::Duration::from_millis(10));
         assert_eq!(script.kind(key).await, Ok(Some(Kind::String)));
         assert_eq!(keys.set(key, b"bob", after(10), Condition::IfAbsent).await, Ok(true));
-        assert_eq!(script.expire_life(key, life, Expiry::InMs(0)).await, Ok(false));
+        assert_eq!(script.expire_if_same_record(key, id, Expiry::InMs(0)).await, Ok(false));
         assert_eq!(keys.get(key).await, Ok(Some(b"bob".to_vec())));
     }
 }

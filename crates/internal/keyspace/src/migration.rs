@@ -71,7 +71,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
-    pub async fn seal_if_final(&self, key: Key<'_>) -> Result<()> {
+    pub async fn block_writes_if_final(&self, key: Key<'_>) -> Result<()> {
         if !(self.0.is_final)(key.name) {
             return Ok(());
         }
@@ -80,7 +80,8 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// True if the name is final and was deleted.
-    pub async fn is_sealed(&self, key: Key<'_>) -> Result<bool> {
-        Ok((self.0.is_final)(key.name) && self.look_up(key, Needs::AnyRecord).await?.0.is_sealed)
+    pub async fn is_write_blocked(&self, key: Key<'_>) -> Result<bool> {
+        Ok((self.0.is_final)(key.name)
+            && self.look_up(key, Needs::AnyRecord).await?.0.is_write_blocked)
     }
 }

@@ -9,12 +9,12 @@ use session::{Session, SessionKey, Slot};
 use tokio::time::{sleep, timeout};
 
 use crate::entry::Entry;
-use crate::limits::{DOUBT_POLL_INTERVAL, SCAN_SLOTS_MAX};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, SCAN_SLOTS_MAX};
 use crate::record::{self, Record};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
 
 /// Records, and whether a process outside of the cluster may hold more.
-struct Found {
+struct FoundRecords {
     records: Vec<Record>,
     may_lack: bool,
 }
@@ -27,7 +27,7 @@ pub(crate) enum Needs {
     AllRecords,
 }
 
-impl Found {
+impl FoundRecords {
     fn meets(&self, needs: Needs) -> bool {
         !self.may_lack || (needs == Needs::AnyRecord && !self.records.is_empty())
     }
@@ -65,7 +65,7 @@ impl<H: Host> Keyspace<H> {
             if !found.may_lack {
                 break found;
             }
-            sleep(DOUBT_POLL_INTERVAL).await;
+            sleep(LOOKUP_RETRY_INTERVAL).await;
         };
         let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
         for record in found.records {
@@ -90,7 +90,7 @@ impl<H: Host> Keyspace<H> {
                     self.note_read(&entry);
                     return Ok(entry);
                 }
-                Box::pin(sleep(DOUBT_POLL_INTERVAL)).await;
+                Box::pin(sleep(LOOKUP_RETRY_INTERVAL)).await;
             }
         })
         .await
@@ -125,30 +125,33 @@ impl<H: Host> Keyspace<H> {
         first: SessionKey,
         last: SessionKey,
         is_wanted: &dyn Fn(&Session) -> bool,
-    ) -> Option<Found> {
+    ) -> Option<FoundRecords> {
         self.host().read_own_copies(first, |node| {
             let counts = |it| is_wanted(it) && !record::continues_deleted(it, node.store());
             let sessions = node.store().sessions_in(first..=last).filter(|(_, it)| counts(it));
             let records = sessions.filter_map(|(key, it)| Record::new(key, it.clone())).collect();
-            Found { records, may_lack: node.expects_sessions(first, self.host().local_time()) }
+            FoundRecords {
+                records,
+                may_lack: node.expects_sessions(first, self.host().local_time()),
+            }
         })
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,
     /// because some clients sign their user out after any error: call it [in time](Self::in_time).
-    async fn fetch(&self, range: KeyRange) -> Result<Found> {
+    async fn fetch(&self, range: KeyRange) -> Result<FoundRecords> {
         loop {
             match self.fetch_once(range.clone()).await {
                 Err(KeyspaceError::NotReady) if !self.host().is_closed() => {}
                 fetched => return fetched,
             }
-            sleep(DOUBT_POLL_INTERVAL).await;
+            sleep(LOOKUP_RETRY_INTERVAL).await;
         }
     }
 
     // Rule range-reads (N5).
-    async fn fetch_once(&self, mut range: KeyRange) -> Result<Found> {
-        let mut found = Found { records: Vec::new(), may_lack: false };
+    async fn fetch_once(&self, mut range: KeyRange) -> Result<FoundRecords> {
+        let mut found = FoundRecords { records: Vec::new(), may_lack: false };
         loop {
             let page = self.host().read_range(&range).await?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;

@@ -49,7 +49,9 @@ impl<H: Host> Keyspace<H> {
             }
             let missing = Vec::from_iter(missing);
             self.check_room(&entry, &missing)?;
-            if entry.is_sealed || self.insert_elements((key, Kind::Set), &entry, &missing).await? {
+            if entry.is_write_blocked
+                || self.insert_elements((key, Kind::Set), &entry, &missing).await?
+            {
                 return Ok(new);
             }
             restarts.pause().await?;

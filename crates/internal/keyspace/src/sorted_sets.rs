@@ -115,7 +115,7 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            if entry.is_sealed || self.write_scores(key, &entry, written).await? {
+            if entry.is_write_blocked || self.write_scores(key, &entry, written).await? {
                 return Ok(counts);
             }
             restarts.pause().await?;

@@ -4,9 +4,9 @@ use protocol::Commit;
 use session::{Edit, EndReason, Session, SessionKey, Time};
 
 use crate::claims::WithoutTurn;
+use crate::counters::{self, Counters};
 use crate::entry::Entry;
 use crate::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
-use crate::tally::{self, Tallies};
 use crate::writing::{Creation, NewRecord, Restarts, editing};
 use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
 
@@ -43,7 +43,7 @@ impl<H: Host> Keyspace<H> {
             match (records.next(), records.next()) {
                 (Some(only), None)
                     if record::identity(only.1) == Some((STRING, key.name))
-                        && !tally::is_in_string(only.1) =>
+                        && !counters::is_in_string(only.1) =>
                 {
                     Some(read(Some(only)))
                 }
@@ -224,7 +224,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<bool> {
         self.check_bytes(value.len())?;
         let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
-        if entry.is_sealed {
+        if entry.is_write_blocked {
             return Ok(true);
         }
         if expiry <= entry.now {
@@ -238,7 +238,7 @@ impl<H: Host> Keyspace<H> {
         match kept {
             Some(record) => {
                 let mut edits = string_edits(record, value, expiry, entry.now);
-                edits.extend(Tallies::of([record]).clear(&VALUE));
+                edits.extend(Counters::of([record]).clear(&VALUE));
                 if !self.edit(record, edits).await? {
                     return Ok(false);
                 }
@@ -256,7 +256,7 @@ impl<H: Host> Keyspace<H> {
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];
-        if newest.is_some() && !replaced.iter().any(|it| tally::is_in_string(&it.session)) {
+        if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.session)) {
             // The latest string counts anyway, and an end waits long for a node that has crashed.
             replaced.iter().for_each(|record| self.start_ending(record));
         } else {

@@ -81,7 +81,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     async fn clean(&self, key: Key<'_>) -> Result<()> {
-        let mut entry = self.bury(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
+        let mut entry = self.purge(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
         entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
         self.end_all(&entry.empty, EndReason::Expired).await?;
         Box::pin(self.prolong(key, &entry)).await

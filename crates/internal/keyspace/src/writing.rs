@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::entry::Entry;
 use crate::limits::{
-    COMMIT_TIMEOUT, DOUBT_POLL_INTERVAL, EDIT_BYTES_MAX, FIRST_ATTEMPT, NAME_BYTES_MAX, PAUSE_MAX,
-    PAUSE_MIN,
+    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, NAME_BYTES_MAX,
+    PAUSE_MAX, PAUSE_MIN,
 };
 use crate::reading::Needs;
 use crate::record::{Record, Role};
@@ -67,7 +67,7 @@ impl NewRecord<'_> {
 impl<H: Host> Keyspace<H> {
     /// The state of a key for a write that needs to know whether it exists.
     pub(crate) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
-        self.bury(key, self.entry(key).await?).await
+        self.purge(key, self.entry(key).await?).await
     }
 
     /// The state of a key for a write that creates it if necessary. If the key exists outside of
@@ -79,14 +79,14 @@ impl<H: Host> Keyspace<H> {
 
     /// What [`entry_to_write`](Self::entry_to_write) does after its read.
     pub(crate) async fn prepare_write(&self, key: Key<'_>, entry: Entry) -> Result<Entry> {
-        if entry.is_sealed {
+        if entry.is_write_blocked {
             count(&self.0.writes_dropped_as_final);
         }
-        self.bury(key, entry).await
+        self.purge(key, entry).await
     }
 
     /// Ends the dead records of an entry, and announces its expiry.
-    pub(crate) async fn bury(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
+    pub(crate) async fn purge(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
         self.end_all(&std::mem::take(&mut entry.dead), EndReason::Expired).await?;
         if std::mem::take(&mut entry.has_expired) {
             count(&self.0.expired);
@@ -145,7 +145,7 @@ impl<H: Host> Keyspace<H> {
             }
             // The crashed owner may have sent the record that is in the way to only some of the
             // others. They compare their copies once it is suspected.
-            tokio::time::sleep(DOUBT_POLL_INTERVAL).await;
+            tokio::time::sleep(LOOKUP_RETRY_INTERVAL).await;
         }
         Err(KeyspaceError::Unavailable)
     }

@@ -112,9 +112,9 @@ fn bound_final_ms() {
     let marker = record(Role::Marker, 20, Time(20 + FINAL_MS), &[]);
     let slow = string(30, NEVER, "a");
     let entry = at(19 + FINAL_MS, &[&marker, &slow]);
-    assert!(entry.is_sealed && !entry.exists());
+    assert!(entry.is_write_blocked && !entry.exists());
     let entry = at(20 + FINAL_MS, &[&marker, &slow]);
-    assert!(!entry.is_sealed && !entry.exists() && !entry.has_expired);
+    assert!(!entry.is_write_blocked && !entry.exists() && !entry.has_expired);
     assert_eq!(entry.dead.iter().map(|it| it.key).collect::<Vec<_>>(), [slow.key, marker.key]);
     assert!(at(30 + FINAL_MS, &[&marker, &string(21 + FINAL_MS, NEVER, "b")]).exists());
 }

@@ -357,7 +357,7 @@ impl<'a> Copier<'a> {
     /// True if the key is too large, or if `resp.final` keeps it deleted.
     async fn is_refused_by_target(&self, database: u8, name: &[u8]) -> bool {
         self.too_large.contains_key(&(database, name.to_vec()))
-            || self.scope.keyspace.is_sealed(Key { database, name }).await == Ok(true)
+            || self.scope.keyspace.is_write_blocked(Key { database, name }).await == Ok(true)
     }
 
     fn may_delete(&self, database: u8, name: &[u8]) -> bool {

@@ -9,7 +9,7 @@ use redis::{Cmd, FromRedisValue};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::participant::Step;
+use super::participant::MoveStep;
 use super::rehearsal::ScriptReport;
 use super::scope::Scope;
 use super::upstream::ANSWER_TIMEOUT;
@@ -146,7 +146,7 @@ impl<'a> Lease<'a> {
         cutover: &str,
         until: Instant,
     ) -> Result<Result<Confirmations, String>, String> {
-        let step = Step { id: self.id.to_owned(), cutover: cutover.to_owned() };
+        let step = MoveStep { id: self.id.to_owned(), cutover: cutover.to_owned() };
         loop {
             let members =
                 self.scope.migration.replica.status().members.into_iter().map(|it| it.name);

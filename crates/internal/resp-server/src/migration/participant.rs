@@ -39,13 +39,13 @@ pub(crate) fn participate(migration: &Arc<Migration>, keyspace: &Keyspace) -> Jo
 
 /// A step of a move. Both texts are empty while there is none.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct MoveStep {
     /// The id of the move: the name of its node, a blank, and a number.
     pub(super) id: String,
     pub(super) cutover: String,
 }
 
-impl Step {
+impl MoveStep {
     /// The part of a confirmation that says which notes the node has, if it confirms this step.
     pub(super) fn confirmed_by<'a>(&self, confirmation: &'a str) -> Option<&'a str> {
         confirmation.strip_prefix(&self.confirmation(""))
@@ -60,18 +60,18 @@ impl Step {
 struct Participant<'a> {
     migration: &'a Migration,
     /// No command is running that began before this node knew of this step.
-    step: Step,
+    step: MoveStep,
     cutover: Option<RwLockWriteGuard<'a, ()>>,
     /// The last step that has got the reports of this node.
-    reported: Step,
+    reported: MoveStep,
 }
 
 async fn poll_redis(migration: Arc<Migration>) {
     let mut participant = Participant {
         migration: &migration,
-        step: Step::default(),
+        step: MoveStep::default(),
         cutover: None,
-        reported: Step::default(),
+        reported: MoveStep::default(),
     };
     let mut logged = None;
     loop {
@@ -99,7 +99,7 @@ async fn poll_redis(migration: Arc<Migration>) {
 
 impl Participant<'_> {
     /// Sends the changed keys and the confirmation, and returns the present step.
-    async fn poll(&mut self) -> Result<Step, String> {
+    async fn poll(&mut self) -> Result<MoveStep, String> {
         let migration = self.migration;
         let (changes, confirmation) = self.take_report();
         let mut usage = String::new();
@@ -120,7 +120,7 @@ impl Participant<'_> {
         let (phase, id, cutover) = polled.inspect_err(|_| migration.note_changes(changes))?;
         migration.handle_phase(phase);
         self.reported.clone_from(&self.step);
-        Ok(Step { id, cutover })
+        Ok(MoveStep { id, cutover })
     }
 
     fn take_report(&self) -> (Vec<Vec<u8>>, String) {
@@ -139,10 +139,10 @@ impl Participant<'_> {
         let cutover = if may_send { self.step.cutover.clone() } else { String::new() };
         let notes =
             format!("{}.{}", status.incarnation, migration.overflows.load(Ordering::Relaxed));
-        (changes, Step { id: self.step.id.clone(), cutover }.confirmation(&notes))
+        (changes, MoveStep { id: self.step.id.clone(), cutover }.confirmation(&notes))
     }
 
-    async fn handle_step(&mut self, step: Step) {
+    async fn handle_step(&mut self, step: MoveStep) {
         let migration = self.migration;
         let is_moving = !step.id.is_empty();
         if step.id != self.step.id {

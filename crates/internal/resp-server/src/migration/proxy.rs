@@ -104,17 +104,17 @@ async fn run_in_redis(
     // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
     let deleted = call.deleted_names();
     for name in deleted {
-        let _ = shared.keyspace.seal_if_final(key(name)).await;
+        let _ = shared.keyspace.block_writes_if_final(key(name)).await;
     }
     let guarded = match &call.command {
         Command::Key(name, _) if deleted.is_empty() => Some(key(name)),
         Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => None,
     };
-    let is_sealed = async || match guarded {
-        Some(key) => shared.keyspace.is_sealed(key).await == Ok(true),
+    let is_write_blocked = async || match guarded {
+        Some(key) => shared.keyspace.is_write_blocked(key).await == Ok(true),
         None => false,
     };
-    if is_sealed().await {
+    if is_write_blocked().await {
         return Ok(None);
     }
     let reply = forward(migration, call, command_for_redis(shared, call).await).await?;
@@ -123,7 +123,7 @@ async fn run_in_redis(
     }
     if let Some(key) = guarded
         && !call.command.changed_names().is_empty()
-        && is_sealed().await
+        && is_write_blocked().await
     {
         // The write may have arrived just after the deletion.
         let mut delete = redis::cmd("DEL");
@@ -133,7 +133,7 @@ async fn run_in_redis(
     if let (Some(old_name), Some(Reply::Status("OK") | Reply::Integer(1))) =
         (call.renamed_name(), &reply)
     {
-        let _ = shared.keyspace.seal_if_final(key(old_name)).await;
+        let _ = shared.keyspace.block_writes_if_final(key(old_name)).await;
     }
     Ok(reply)
 }

@@ -42,12 +42,12 @@ pub struct Upstream {
     /// True once this process has logged in there.
     was_reached: Arc<AtomicBool>,
     /// For each database, one connection in RESP2 and one in RESP3. All clients share them.
-    connections: [[Mutex<Option<Connection>>; 2]; DATABASES as usize],
+    connections: [[Mutex<Option<RedisConnection>>; 2]; DATABASES as usize],
 }
 
 /// It closes when its last clone is dropped.
 #[derive(Clone)]
-struct Connection {
+struct RedisConnection {
     commands: MultiplexedConnection,
     _driver: Arc<JoinSet<()>>,
 }
@@ -270,7 +270,7 @@ impl Upstream {
         ))
     }
 
-    async fn connect(&self, database: u8, protocol: Protocol) -> Result<Connection, String> {
+    async fn connect(&self, database: u8, protocol: Protocol) -> Result<RedisConnection, String> {
         let mut connection = self.log_in(database, protocol).await?;
         // Some providers refuse this command, which is only a reply here.
         self.exchange(&mut connection, redis::cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME))
@@ -289,7 +289,7 @@ impl Upstream {
     /// Runs a command, and names it if the server lacks or forbids it.
     async fn require(
         &self,
-        connection: &mut Connection,
+        connection: &mut RedisConnection,
         command: &str,
         arguments: &[&str],
     ) -> Result<Value, String> {
@@ -306,7 +306,7 @@ impl Upstream {
         Ok(reply)
     }
 
-    async fn log_in(&self, database: u8, protocol: Protocol) -> Result<Connection, String> {
+    async fn log_in(&self, database: u8, protocol: Protocol) -> Result<RedisConnection, String> {
         let settings = self.settings(database, protocol);
         // The callers limit the time of connecting and answering together.
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
@@ -315,7 +315,7 @@ impl Upstream {
         self.was_reached.store(true, Ordering::Relaxed);
         let mut driver = JoinSet::new();
         driver.spawn(work);
-        Ok(Connection { commands, _driver: Arc::new(driver) })
+        Ok(RedisConnection { commands, _driver: Arc::new(driver) })
     }
 
     async fn open(&self) -> Result<Box<dyn Stream>, String> {
@@ -336,7 +336,11 @@ impl Upstream {
         }
     }
 
-    async fn exchange(&self, connection: &mut Connection, command: &Cmd) -> Result<Value, String> {
+    async fn exchange(
+        &self,
+        connection: &mut RedisConnection,
+        command: &Cmd,
+    ) -> Result<Value, String> {
         connection.commands.send_packed_command(command).await.map_err(|error| self.explain(&error))
     }
 
@@ -414,7 +418,7 @@ pub(super) fn is_from_replica(reply: &Value) -> bool {
         || error.details().is_some_and(|details| details.contains("-READONLY "))
 }
 
-fn disconnect(slot: &Mutex<Option<Connection>>) {
+fn disconnect(slot: &Mutex<Option<RedisConnection>>) {
     // A task that has the lock is connecting anew, or about to fail too.
     if let Ok(mut connection) = slot.try_lock() {
         *connection = None;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use keyspace::{Batch, Expiry, Key, KeyspaceError, Life};
+use keyspace::{Batch, Expiry, Key, KeyspaceError, RecordId};
 use replica::Replica;
 use resp::{Command, ConnectionCommand, ExpireIf, KeyCommand, KeyspaceCommand, Reply, Request};
 
@@ -25,9 +25,9 @@ pub(super) struct Commands<'a> {
     has_met_refusal: bool,
     /// What the script may have changed, while keys move.
     changes: Vec<Vec<u8>>,
-    /// The strings that the script has read and not changed since. Its `DEL` and `EXPIRE` concern only
-    /// that life of the key: a lock may expire after the check of its token, and change hands.
-    lives: BTreeMap<Bytes, Life>,
+    /// The records of the strings that the script has read and not changed since. Its `DEL` and `EXPIRE`
+    /// concern only these records: a lock may expire after the check of its token, and change hands.
+    read_records: BTreeMap<Bytes, RecordId>,
 }
 
 impl<'a> Commands<'a> {
@@ -40,7 +40,7 @@ impl<'a> Commands<'a> {
             may_have_written: false,
             has_met_refusal: false,
             changes: Vec::new(),
-            lives: BTreeMap::new(),
+            read_records: BTreeMap::new(),
         }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Commands<'a> {
             self.changes.extend(changes);
         }
         for name in &changed {
-            self.lives.remove(name);
+            self.read_records.remove(name);
         }
         // A command for one key has written nothing if the state of that key was not known.
         let is_unknown = matches!(outcome, Err(Refusal::Keyspace(KeyspaceError::NotReady)));
@@ -143,19 +143,19 @@ impl<'a> Commands<'a> {
     async fn execute_for_key(&mut self, name: Bytes, command: KeyCommand) -> Outcome {
         let key = Key { database: self.database, name: &name };
         let keys = self.batch.keys();
-        match (command, self.lives.get(&name)) {
+        match (command, self.read_records.get(&name)) {
             (KeyCommand::Get, _) => {
-                let Some((value, life)) = keys.get_with_life(key).await? else {
+                let Some((value, id)) = keys.get_with_record_id(key).await? else {
                     return Ok(Reply::Null);
                 };
-                self.lives.insert(name, life);
+                self.read_records.insert(name, id);
                 Ok(value.into())
             }
-            (KeyCommand::Delete, Some(life)) => {
-                Ok(keys.expire_life(key, *life, Expiry::InMs(0)).await?.into())
+            (KeyCommand::Delete, Some(id)) => {
+                Ok(keys.expire_if_same_record(key, *id, Expiry::InMs(0)).await?.into())
             }
-            (KeyCommand::Expire(to, only), Some(life)) if only == ExpireIf::default() => {
-                Ok(keys.expire_life(key, *life, execute::expiry(to)).await?.into())
+            (KeyCommand::Expire(to, only), Some(id)) if only == ExpireIf::default() => {
+                Ok(keys.expire_if_same_record(key, *id, execute::expiry(to)).await?.into())
             }
             (command, _) => execute::run_for_key(self.shared, keys, key, command).await,
         }

@@ -69,10 +69,10 @@ async fn obtain(
     if keys.set(key, value, expiry, Condition::IfAbsent).await? {
         return Ok(true);
     }
-    let Some((held, life)) = keys.get_with_life(key).await? else { return Ok(false) };
+    let Some((held, id)) = keys.get_with_record_id(key).await? else { return Ok(false) };
     // The renewal comes first, so that the lock cannot change hands before its value is written.
     Ok(held.starts_with(token)
-        && keys.expire_life(key, life, expiry).await?
+        && keys.expire_if_same_record(key, id, expiry).await?
         && keys.set(key, value, Expiry::Keep, Condition::IfPresent).await?)
 }
 

@@ -13,7 +13,7 @@ use crate::server::Shared;
 
 /// What the holder of a token does. Times are milliseconds.
 #[derive(Clone, Copy)]
-enum Step {
+enum LockOperation {
     Write(u64),
     Read(u64),
     Renew(u64),
@@ -27,18 +27,18 @@ pub(super) async fn run_in_old_form(
     key: Key<'_>,
     script: &Script,
 ) -> Result<Option<Reply>, Refusal> {
-    let Some((step, token)) = step_of(script) else { return Ok(None) };
+    let Some((operation, token)) = operation_of(script) else { return Ok(None) };
     let keys = &shared.keyspace;
     let lock = keys.shared_lock(key, token);
     if keys.kind(key).await? == Some(Kind::SortedSet) || !lock.is_in_use().await? {
         return Ok(None);
     }
-    let is_done = match step {
-        Step::Write(time_ms) => lock.write(time_ms).await,
-        Step::Read(time_ms) => lock.read(time_ms).await,
-        Step::Renew(time_ms) => lock.renew(time_ms).await,
-        Step::Check => lock.is_held().await,
-        Step::Release => lock.release().await,
+    let is_done = match operation {
+        LockOperation::Write(time_ms) => lock.write(time_ms).await,
+        LockOperation::Read(time_ms) => lock.read(time_ms).await,
+        LockOperation::Renew(time_ms) => lock.renew(time_ms).await,
+        LockOperation::Check => lock.is_held().await,
+        LockOperation::Release => lock.release().await,
     };
     match is_done {
         // Redis answers these for the booleans of Lua.
@@ -49,32 +49,32 @@ pub(super) async fn run_in_old_form(
     }
 }
 
-/// The step and the token. Most scripts have two digests: with the server's clock, and with the
+/// The operation and the token. Most scripts have two digests: with the server's clock, and with the
 /// client's, which is their first argument.
-fn step_of(script: &Script) -> Option<(Step, &[u8])> {
-    let timed_step = match (script.digest.as_str(), &script.arguments[..]) {
+fn operation_of(script: &Script) -> Option<(LockOperation, &[u8])> {
+    let timed_operation = match (script.digest.as_str(), &script.arguments[..]) {
         ("a70f7f5087a0cb2c2c9ca50d1f64e234c2628f0c", [token]) => {
-            return Some((Step::Release, token));
+            return Some((LockOperation::Release, token));
         }
         (
             "3b6bdbbe16f821f49177b16c7707f331f015a779" | "e27f94ac94f5d96f23f2e8697462233b6349a566",
             [_, token],
-        ) => return Some((Step::Check, token)),
+        ) => return Some((LockOperation::Check, token)),
         (
             "6fdee501a3714553b74c0d67687b921b90b05d18" | "abdbb1413a25737fc4cfb9cf79ace1a22dad6ab3",
             _,
-        ) => Step::Write,
+        ) => LockOperation::Write,
         (
             "b5745b5be27d9033eb5d3eb254df2faf502b88df" | "dee54f77398d3c6d122b4111f3af8ccf1a93ac93",
             _,
-        ) => Step::Read,
+        ) => LockOperation::Read,
         (
             "63be12a3515941092212f15c08327d60916de9fa" | "fe7bee082a8220c6b621ace999a1ab57c4ab5145",
             _,
-        ) => Step::Renew,
+        ) => LockOperation::Renew,
         _ => return None,
     };
     let [_, token, time] = &script.arguments[..] else { return None };
     let time_ms = str::from_utf8(time).ok()?.parse().ok()?;
-    Some((timed_step(time_ms), token))
+    Some((timed_operation(time_ms), token))
 }

@@ -1,5 +1,5 @@
-//! How a record stores additions. A *tally* is what was added to a string or a field since its last
-//! write. It is kept in counters beside the register, so additions on any node all count.
+//! How a record stores additions. What was added to a string or a field since its last write is
+//! kept in counters beside the register, so additions on any node all count.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use crate::number::{Number, UNITS};
 use crate::record::{self, Record};
 
-/// The first counter of a string. Every tally has its first counter.
+/// The first counter of a string. Every addition writes the first counter.
 const OF_STRING: AttributeName = AttributeName::from_static("n0v");
 
 /// The names of the counters of a register, one for each of the [`UNITS`].
@@ -51,10 +51,10 @@ pub(crate) fn add(
 
 /// The counters of some records, each summed over these records.
 #[derive(Default)]
-pub(crate) struct Tallies(BTreeMap<AttributeName, Vec<i64>>);
+pub(crate) struct Counters(BTreeMap<AttributeName, Vec<i64>>);
 
-impl Tallies {
-    /// The tallies of the records of a key. Those of a predecessor are part of its successor's
+impl Counters {
+    /// The counters of the records of a key. Those of a predecessor are part of its successor's
     /// value.
     pub(crate) fn of_key(records: &[Record]) -> Self {
         let is_continued = |it: &Record| {
@@ -64,13 +64,13 @@ impl Tallies {
     }
 
     pub(crate) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
-        let mut tallies = Self::default();
+        let mut counters = Self::default();
         for record in records {
             for (name, counter) in record.session.attributes.counters() {
-                tallies.0.entry(name).or_default().push(counter.value());
+                counters.0.entry(name).or_default().push(counter.value());
             }
         }
-        tallies
+        counters
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -81,7 +81,7 @@ impl Tallies {
     /// is its value: nothing was added, or a concurrent write has left no number to add to.
     pub(crate) fn sum(&self, register: &AttributeName, written: Option<&[u8]>) -> Option<Vec<u8>> {
         let counters = counters_of(register).map(|name| self.0.get(&name));
-        // Every tally has its first counter.
+        // Every addition writes the first counter.
         let [Some(_), ..] = counters else { return None };
         let mut sum = written.map_or_else(|| Some(Number::default()), Number::parse)?;
         for (counts, unit) in counters.into_iter().zip(UNITS) {
