@@ -12,7 +12,8 @@ use crate::limits::{ADDITION_LOCKS, EXACT_ADDITIONS_MAX};
 use crate::number::Number;
 use crate::reading::Needs;
 use crate::record::{VALUE, field_register, read_field, write_field};
-use crate::writing::Restarts;
+use crate::sessions::KeyHash;
+use crate::writing::{Attempt, Restarts};
 use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, counters};
 
 /// What is added. It decides which values count as numbers.
@@ -85,7 +86,7 @@ impl<H: Host> Keyspace<H> {
         let until = Instant::now() + self.0.settings.wait_max;
         let mut claim = self.claim(key, WithoutTurn::Proceed);
         while claim.is_pending() {
-            let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+            let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
             if !amount.is_near_zero(value_of(&entry, field)?.as_deref()) {
                 break;
             }
@@ -101,14 +102,14 @@ impl<H: Host> Keyspace<H> {
         amount: Amount,
         until: Instant,
     ) -> Result<Number> {
-        let lock = usize::from(key.user().key().slot().number()) % ADDITION_LOCKS;
+        let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.0.additions[lock].lock()).await;
         let _guard = locked.map_err(|_| KeyspaceError::NotReady)?;
         let mut restarts = Restarts::new();
         loop {
             let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
-            let (entry, _) = found.map_err(|_| KeyspaceError::NotReady)??;
-            let entry = self.prepare_write(key, entry).await?;
+            let Ok(lookup) = found else { return Err(KeyspaceError::NotReady) };
+            let entry = self.prepare_write(key, lookup?.entry).await?;
             // The client may have given up and repeated the command, which would count twice.
             if Instant::now() > until {
                 return Err(KeyspaceError::NotReady);
@@ -119,8 +120,8 @@ impl<H: Host> Keyspace<H> {
                 return Ok(sum);
             }
             match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
-                Ok(true) => return Ok(sum),
-                Ok(false) => restarts.pause().await?,
+                Ok(Attempt::Written) => return Ok(sum),
+                Ok(Attempt::Conflict) => restarts.pause().await?,
                 Err(KeyspaceError::Overflow) => {
                     return Box::pin(self.write_sum(key, field, sum)).await.map(|()| sum);
                 }
@@ -129,7 +130,6 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// False if the record has ended.
     async fn add_to_counters(
         &self,
         key: Key<'_>,
@@ -137,7 +137,7 @@ impl<H: Host> Keyspace<H> {
         field: Option<&[u8]>,
         exists: bool,
         amount: Number,
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         let register = field.map_or(VALUE, field_register);
         let record = entry.leading();
         let mut edits = counters::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use session::{AttributeKind, AttributeName, AttributeValue, Edit, Session};
+use session::{AttributeKind, AttributeName, AttributeValue, Edit};
 use sha2::{Digest as _, Sha256};
 
 use crate::number::{Number, UNITS};
 use crate::record::{self, Record};
+use crate::sessions::RecordData;
 
 /// The first counter of a string. Every addition writes the first counter.
 const OF_STRING: AttributeName = AttributeName::from_static("n0v");
@@ -26,8 +27,8 @@ fn counters_of(register: &AttributeName) -> [AttributeName; UNITS.len()] {
 }
 
 /// True if something was added to the string in a record.
-pub(crate) fn is_in_string(session: &Session) -> bool {
-    session.attributes.get(&OF_STRING).is_some_and(|it| it.content.kind() == AttributeKind::Counter)
+pub(crate) fn is_in_string(data: &RecordData) -> bool {
+    data.attributes.get(&OF_STRING).is_some_and(|it| it.content.kind() == AttributeKind::Counter)
 }
 
 /// The edits that add to a register of `record`, or of a new record. `None` if a counter cannot
@@ -39,7 +40,7 @@ pub(crate) fn add(
 ) -> Option<Vec<Edit>> {
     let mut edits = Vec::new();
     for (name, amount) in counters_of(register).into_iter().zip(amount.to_counters()?) {
-        if let Some(AttributeValue::Counter(held)) = record.map(|it| it.session.content(&name)) {
+        if let Some(AttributeValue::Counter(held)) = record.map(|it| it.data.content(&name)) {
             held.value().checked_add(amount)?;
         }
         if amount != 0 || edits.is_empty() {
@@ -58,7 +59,7 @@ impl Counters {
     /// value.
     pub(crate) fn of_key(records: &[Record]) -> Self {
         let is_continued = |it: &Record| {
-            records.iter().any(|other| record::predecessor(&other.session) == Some(it.key))
+            records.iter().any(|other| record::predecessor(&other.data) == Some(it.id))
         };
         Self::of(records.iter().filter(|it| !is_continued(it)))
     }
@@ -66,7 +67,7 @@ impl Counters {
     pub(crate) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
         let mut counters = Self::default();
         for record in records {
-            for (name, counter) in record.session.attributes.counters() {
+            for (name, counter) in record.data.attributes.counters() {
                 counters.0.entry(name).or_default().push(counter.value());
             }
         }

@@ -7,7 +7,7 @@ use session::Edit;
 use crate::entry::Entry;
 use crate::limits::{PART_BYTES, SET_BYTES_MAX};
 use crate::record::{self, MEMBERS, Record, Role};
-use crate::writing::NewRecord;
+use crate::writing::{Attempt, NewRecord};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// The edits that insert these elements, in one list for each record.
@@ -42,30 +42,30 @@ impl<H: Host> Keyspace<H> {
         )))
     }
 
-    /// Inserts elements where there is room. False if a record has ended.
+    /// Inserts elements where there is room.
     pub(crate) async fn insert_elements(
         &self,
         (key, kind): (Key<'_>, Kind),
         entry: &Entry,
         elements: &[&[u8]],
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         let mut parts = parts(elements.iter().copied()).into_iter().peekable();
         // Large elements of several nodes could together exceed a frame, so they share no record.
         let is_small =
             |part: &Vec<Edit>| part.iter().map(Edit::size_bytes).sum::<usize>() <= PART_BYTES;
-        let has_room =
-            |it: &&Record| it.is_fresh(entry.now) && it.session.size_bytes() < PART_BYTES;
+        let has_room = |it: &&Record| it.is_fresh(entry.now) && it.data.size_bytes() < PART_BYTES;
         if let Some(first) = parts.next_if(is_small)
-            && !self.add((key, kind), entry, entry.live.iter().find(has_room), first).await?
+            && self.add((key, kind), entry, entry.live.iter().find(has_room), first).await?
+                == Attempt::Conflict
         {
-            return Ok(false);
+            return Ok(Attempt::Conflict);
         }
         for content in parts {
             let expiry = self.expiry_to_keep(key, entry);
             let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             Box::pin(self.create(new)).await?;
         }
-        Ok(true)
+        Ok(Attempt::Written)
     }
 
     /// Removes the elements for which `is_removed` is true. The last one leaves an empty record,
@@ -77,7 +77,7 @@ impl<H: Host> Keyspace<H> {
         is_removed: impl Fn(&[u8]) -> bool,
     ) -> Result<()> {
         for record in &entry.live {
-            let removed = record::elements(&record.session).filter(|it| is_removed(it));
+            let removed = record::elements(&record.data).filter(|it| is_removed(it));
             let edits: Vec<Edit> =
                 removed.map(|it| Edit::RemoveElement(MEMBERS, it.into())).collect();
             for part in edits.chunks(EDITS_MAX) {
@@ -107,7 +107,7 @@ mod tests {
         for byte in 0..4 {
             let member = vec![byte; RECORD_BYTES_MAX / 2];
             let added = keys.insert_elements((key, Kind::Set), &seen_by_all, &[&member]).await;
-            assert_eq!(added, Ok(true));
+            assert_eq!(added, Ok(Attempt::Written));
         }
         assert_eq!(keys.members(key).await.unwrap().len(), 5);
     }

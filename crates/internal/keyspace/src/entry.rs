@@ -34,9 +34,8 @@ pub(crate) struct Entry {
 
 impl Entry {
     pub(crate) fn new(mut records: Vec<Record>, now: Time) -> Self {
-        records.sort_unstable_by_key(|it| {
-            (it.role == Role::Marker, Reverse(it.session.header.created))
-        });
+        records
+            .sort_unstable_by_key(|it| (it.role == Role::Marker, Reverse(it.data.header.created)));
         let markers = records.iter().filter(|it| it.role == Role::Marker);
         let blocked_until = markers.map(Record::end).max().unwrap_or_default();
         // An earlier string must not appear again when the one that replaced it expires.
@@ -45,7 +44,7 @@ impl Entry {
         for record in records {
             let is_expired = record.end() <= now
                 || (has_string_expired && record.role == Role::Data(Kind::String));
-            let is_empty = record::is_empty(&record.session, record.role);
+            let is_empty = record::is_empty(&record.data, record.role);
             match record.role {
                 Role::Marker if !is_expired => {}
                 Role::Marker => entry.dead.push(record),
@@ -63,9 +62,9 @@ impl Entry {
         }
         entry.has_expired &= entry.live.is_empty();
         if let Some(latest) = latest_string(&entry.live)
-            && entry.live.iter().any(|it| counters::is_in_string(&it.session))
+            && entry.live.iter().any(|it| counters::is_in_string(&it.data))
         {
-            let written = latest.session.attributes.register(VALUE.as_str());
+            let written = latest.data.attributes.register(VALUE.as_str());
             entry.sum = Counters::of_key(&entry.live).sum(&VALUE, written);
         }
         entry
@@ -85,7 +84,7 @@ impl Entry {
 
     /// The size of all live records, read or not.
     pub(crate) fn bytes(&self) -> usize {
-        self.unread_bytes + self.live.iter().map(|it| it.session.size_bytes()).sum::<usize>()
+        self.unread_bytes + self.live.iter().map(|it| it.data.size_bytes()).sum::<usize>()
     }
 
     /// Fails if the key holds another kind of value.
@@ -105,7 +104,7 @@ impl Entry {
 
     pub(crate) fn string(&self) -> Result<Option<&[u8]>> {
         self.expect(Kind::String)?;
-        Ok(self.sum.as_deref().or_else(|| self.leading().map(|it| record::string(&it.session))))
+        Ok(self.sum.as_deref().or_else(|| self.leading().map(|it| record::string(&it.data))))
     }
 
     /// The latest content of each register of a hash, with or without a field. That of a field
@@ -114,7 +113,7 @@ impl Entry {
         self.expect(Kind::Hash)?;
         let mut latest: BTreeMap<AttributeName, (&Record, AttributeValue)> = BTreeMap::new();
         for record in &self.live {
-            for (name, content) in record.session.present() {
+            for (name, content) in record.data.present() {
                 let held = latest.get(&name);
                 if held.is_none_or(|(other, _)| other.stamp_of(&name) < record.stamp_of(&name)) {
                     latest.insert(name, (record, content));
@@ -145,7 +144,7 @@ impl Entry {
 
     /// The elements of a set or sorted set. Several records may have the same one.
     pub(crate) fn elements(&self) -> impl Iterator<Item = &[u8]> {
-        self.live.iter().flat_map(|it| record::elements(&it.session))
+        self.live.iter().flat_map(|it| record::elements(&it.data))
     }
 
     /// An empty record that can take fields or members.

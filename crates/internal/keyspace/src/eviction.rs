@@ -1,21 +1,20 @@
 //! Tells the node which keys are in use, for `resp.maxmemory_policy`. It sees writes by itself.
 
-use session::Session;
-
 use crate::entry::Entry;
+use crate::sessions::RecordData;
 use crate::writing::editing;
 use crate::{Host, Keyspace};
 
 impl<H: Host> Keyspace<H> {
     /// True if a read of this record must be noted. That happens at most once a minute.
-    pub(crate) fn must_note_read(&self, record: &Session) -> bool {
+    pub(crate) fn must_note_read(&self, record: &RecordData) -> bool {
         self.0.settings.evicts_keys && record.needs_touch(self.now())
     }
 
     /// A commit without edits updates the last access. One record counts for its whole key.
     pub(crate) fn note_read(&self, entry: &Entry) {
         if let Some(record) = entry.live.first()
-            && self.must_note_read(&record.session)
+            && self.must_note_read(&record.data)
         {
             self.host().commit_detached(editing(record, Vec::new()));
         }

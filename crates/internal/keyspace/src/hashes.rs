@@ -9,10 +9,10 @@ use crate::counters::Counters;
 use crate::entry::Entry;
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::record::{field_register, read_field, write_field};
-use crate::writing::Restarts;
+use crate::writing::{Attempt, Restarts};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
-/// What a register takes in a session, besides its name and its content.
+/// What a register takes in a record, besides its name and its content.
 const REGISTER_BYTES: usize = 24;
 
 impl<H: Host> Keyspace<H> {
@@ -54,7 +54,9 @@ impl<H: Host> Keyspace<H> {
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
             self.check_growth(&entry, &registers, &edits)?;
-            if entry.is_write_blocked || self.write_fields(key, entry, &edits).await? {
+            if entry.is_write_blocked
+                || self.write_fields(key, entry, &edits).await? == Attempt::Written
+            {
                 return Ok(new);
             }
             restarts.pause().await?;
@@ -90,13 +92,17 @@ impl<H: Host> Keyspace<H> {
         if added_bytes <= freed_bytes {
             return Ok(());
         }
-        let held: usize = entry.live.iter().map(|it| it.session.size_bytes()).sum();
+        let held: usize = entry.live.iter().map(|it| it.data.size_bytes()).sum();
         self.check_bytes(held + added_bytes - freed_bytes)
     }
 
-    /// Writes fields to the newest record, and forgets what was added to them. False if a record
-    /// has ended.
-    async fn write_fields(&self, key: Key<'_>, mut entry: Entry, writes: &[Edit]) -> Result<bool> {
+    /// Writes fields to the newest record, and forgets what was added to them.
+    async fn write_fields(
+        &self,
+        key: Key<'_>,
+        mut entry: Entry,
+        writes: &[Edit],
+    ) -> Result<Attempt> {
         for (index, writes) in writes.chunks(FIELDS_AT_ONCE).enumerate() {
             if index > 0 {
                 entry = Box::pin(self.entry_to_write(key)).await?;
@@ -109,8 +115,8 @@ impl<H: Host> Keyspace<H> {
             let record = entry.live.first();
             let mut edits = clearing(record.or_else(|| entry.reusable(Kind::Hash)));
             edits.extend_from_slice(writes);
-            if !self.add((key, Kind::Hash), &entry, record, edits).await? {
-                return Ok(false);
+            if self.add((key, Kind::Hash), &entry, record, edits).await? == Attempt::Conflict {
+                return Ok(Attempt::Conflict);
             }
             for older in entry.live.iter().skip(1) {
                 let edits = clearing(Some(older));
@@ -119,7 +125,7 @@ impl<H: Host> Keyspace<H> {
                 }
             }
         }
-        Ok(true)
+        Ok(Attempt::Written)
     }
 
     /// Removes fields, and returns how many existed.
@@ -146,9 +152,8 @@ impl<H: Host> Keyspace<H> {
 
     async fn remove_fields(&self, entry: &Entry, removed: &BTreeSet<AttributeName>) -> Result<()> {
         for record in &entry.live {
-            let has = |name: &&AttributeName| {
-                record.session.content(name).kind() != AttributeKind::Absent
-            };
+            let has =
+                |name: &&AttributeName| record.data.content(name).kind() != AttributeKind::Absent;
             let held: Vec<&AttributeName> = removed.iter().filter(has).collect();
             let counters = Counters::of([record]);
             for names in held.chunks(FIELDS_AT_ONCE) {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use session::{Session, SessionKey, Slot, Time};
+use session::{Slot, Time};
 use tokio::task::coop::consume_budget;
 
-use crate::reading::slot_keys;
 use crate::record::{self, NEVER, Record, Role};
+use crate::sessions::{RecordData, RecordId};
 use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
 
 /// The keys of one database.
@@ -20,8 +20,8 @@ pub struct KeyCount {
 
 /// A record without its name and its content.
 pub struct RecordSummary {
-    /// The key of its session.
-    pub key: SessionKey,
+    /// Its id.
+    pub key: RecordId,
     /// The database of its key.
     pub database: u8,
     /// `None` if the record only shows that its key was deleted.
@@ -37,17 +37,17 @@ pub struct RecordSummary {
 impl RecordSummary {
     /// `None` if the session is no record.
     #[must_use]
-    pub fn of(key: SessionKey, session: &Session) -> Option<Self> {
-        let record = Record::new(key, session.clone())?;
+    pub fn of(id: RecordId, data: &RecordData) -> Option<Self> {
+        let record = Record::new(id, data.clone())?;
         let kind = match record.role {
-            Role::Data(kind) if !record::is_empty(session, record.role) => Some(kind),
+            Role::Data(kind) if !record::is_empty(data, record.role) => Some(kind),
             Role::Data(_) | Role::Marker => None,
         };
         Some(Self {
-            key,
-            database: Key::of(session)?.database,
+            key: id,
+            database: Key::of(data)?.database,
             kind,
-            bytes: session.size_bytes(),
+            bytes: data.size_bytes(),
             last_write: record.last_write(),
             end: record.end(),
         })
@@ -59,7 +59,7 @@ impl<H: Host> Keyspace<H> {
     /// not exist.
     pub async fn summary(&self, key: Key<'_>) -> Result<Option<RecordSummary>> {
         let entry = self.entry(key).await?;
-        let leading = entry.leading().and_then(|it| RecordSummary::of(it.key, &it.session));
+        let leading = entry.leading().and_then(|it| RecordSummary::of(it.id, &it.data));
         Ok(leading.map(|summary| RecordSummary { bytes: entry.bytes(), ..summary }))
     }
 
@@ -69,16 +69,15 @@ impl<H: Host> Keyspace<H> {
         let mut counts: BTreeMap<u8, KeyCount> = BTreeMap::new();
         let now = self.now();
         for slot in 0..Slot::COUNT {
-            let keys = slot_keys(slot);
-            self.host().read_own_copies(*keys.start(), |node| {
+            self.read_local_slot(slot, |local| {
                 // A key may have several records.
                 let mut expiries = BTreeMap::new();
-                for (_, session) in node.store().sessions_in(keys) {
-                    if let Some(key) = Key::of(session)
+                for (_, data) in local.iter() {
+                    if let Some(key) = Key::of(data)
                         && key.database < DATABASES
-                        && has_content(session, now)
+                        && has_content(data, now)
                     {
-                        expiries.insert((key.database, key.name), record::expiry(session));
+                        expiries.insert((key.database, key.name), record::expiry(data));
                     }
                 }
                 for ((database, _), expiry) in expiries {
@@ -93,7 +92,7 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
-fn has_content(session: &Session, now: Time) -> bool {
-    let Some((role @ Role::Data(_), _)) = record::identity(session) else { return false };
-    now < record::end_of(session, role) && !record::is_empty(session, role)
+fn has_content(data: &RecordData, now: Time) -> bool {
+    let Some((role @ Role::Data(_), _)) = record::identity(data) else { return false };
+    now < record::end_of(data, role) && !record::is_empty(data, role)
 }

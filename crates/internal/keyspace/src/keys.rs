@@ -1,15 +1,25 @@
 //! Commands for keys of any kind: expiry, deletion and renaming.
 
-use session::{Edit, EndReason, SessionKey, Time, VersionVector};
+use session::{Edit, Time, VersionVector};
 
 use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
 use crate::record::{self, NEVER, Role, VALUE};
-use crate::writing::{Creation, NewRecord, Restarts};
+use crate::sessions::{DELETED, DISCARDED, RENAMED, RecordId};
+use crate::writing::{Attempt, Creation, NewRecord, Restarts};
 use crate::{
     Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, Ttl, elements,
 };
+
+/// Whether a deleted key has the marker that blocks writes to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marker {
+    Stored,
+    /// The name is not final.
+    NotNeeded,
+    NoRoom,
+}
 
 impl<H: Host> Keyspace<H> {
     /// What a key holds; `None` if it does not exist.
@@ -77,7 +87,7 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            if self.write_expiry(key, &entry, expiry).await? {
+            if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
                 return Ok(true);
             }
             restarts.pause().await?;
@@ -132,10 +142,11 @@ impl<H: Host> Keyspace<H> {
                 }
             }
             let newest = &source.live[0];
-            if self.end(newest.key, newest.session.version.clone(), EndReason::Rotated).await? {
+            if self.end(newest.id, newest.data.version.clone(), RENAMED).await? == Attempt::Written
+            {
                 self.block_writes(key, &source).await?;
-                self.end_all(&source.live[1..], EndReason::Forced).await?;
-                self.end_all(&replaced.live, EndReason::Forced).await?;
+                self.end_all(&source.live[1..], DISCARDED).await?;
+                self.end_all(&replaced.live, DISCARDED).await?;
                 return Ok(true);
             }
             // The copy must not outlive a logout.
@@ -144,51 +155,51 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    async fn end_copy(&self, records: Vec<(SessionKey, VersionVector)>) -> Result<()> {
-        for (key, version) in records {
-            self.end(key, version, EndReason::Forced).await?;
+    async fn end_copy(&self, records: Vec<(RecordId, VersionVector)>) -> Result<()> {
+        for (id, version) in records {
+            self.end(id, version, DISCARDED).await?;
         }
         Ok(())
     }
 
-    /// Gives all records of a key an expiry, or deletes the key if that has passed. False if one
-    /// has ended.
+    /// Gives all records of a key an expiry, or deletes the key if that has passed.
     pub(crate) async fn write_expiry(
         &self,
         key: Key<'_>,
         entry: &Entry,
         expiry: Expiry,
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if expiry <= entry.now {
-            return self.remove(key, entry).await.map(|()| true);
+            self.remove(key, entry).await?;
+            return Ok(Attempt::Written);
         }
         let stored = self.expiry_to_store(key, entry, expiry);
-        let is_written = self.write_expiry_time(entry, stored).await?;
-        if is_written && expiry != NEVER {
+        let attempt = self.write_expiry_time(entry, stored).await?;
+        if attempt == Attempt::Written && expiry != NEVER {
             self.forget_provisional(key);
         }
-        Ok(is_written)
+        Ok(attempt)
     }
 
-    /// Stores this expiry in all records of a key. False if one has ended.
-    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<bool> {
+    /// Stores this expiry in all records of a key.
+    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
         for record in &entry.live {
             if let Some(edit) = record.write_expiry(expiry, entry.now)
-                && !self.edit(record, vec![edit]).await?
+                && self.edit(record, vec![edit]).await? == Attempt::Conflict
             {
-                return Ok(false);
+                return Ok(Attempt::Conflict);
             }
         }
-        Ok(true)
+        Ok(Attempt::Written)
     }
 
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         // A write that finds the records gone must find the marker.
-        let lacked_memory = !self.block_writes(key, entry).await?;
-        self.end_all(&entry.live, EndReason::Logout).await?;
-        if lacked_memory {
+        let marker = self.block_writes(key, entry).await?;
+        self.end_all(&entry.live, DELETED).await?;
+        if marker == Marker::NoRoom {
             self.block_writes(key, entry).await?;
         }
         if self.host().may_restore_sessions() {
@@ -199,24 +210,28 @@ impl<H: Host> Keyspace<H> {
         }
         // Beyond a partition, a predecessor may have another successor. The sweep ends that.
         for record in &entry.live {
-            if let Some(predecessor) = record::predecessor(&record.session) {
-                self.end(predecessor, record.session.version.clone(), EndReason::Logout).await?;
+            if let Some(predecessor) = record::predecessor(&record.data) {
+                self.end(predecessor, record.data.version.clone(), DELETED).await?;
             }
         }
         Ok(())
     }
 
-    /// Creates the marker of a final name; false if there is no room for it.
-    async fn block_writes(&self, key: Key<'_>, entry: &Entry) -> Result<bool> {
-        if entry.is_write_blocked || !(self.0.is_final)(key.name) {
-            return Ok(true);
+    /// Creates the marker of a final name.
+    async fn block_writes(&self, key: Key<'_>, entry: &Entry) -> Result<Marker> {
+        if entry.is_write_blocked {
+            return Ok(Marker::Stored);
+        }
+        if !(self.0.is_final)(key.name) {
+            return Ok(Marker::NotNeeded);
         }
         let expiry = entry.now.plus(FINAL_MS);
         match self.create(NewRecord { key, role: Role::Marker, expiry, content: Vec::new() }).await
         {
             // A logout works even if memory is full. No key can have a name that is too long.
-            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(false),
-            created => created.map(|()| true),
+            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(Marker::NoRoom),
+            Err(error) => Err(error),
+            Ok(()) => Ok(Marker::Stored),
         }
     }
 }

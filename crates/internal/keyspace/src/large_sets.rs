@@ -8,24 +8,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use protocol::Store;
-use session::{Session, SessionKey, Time, Timestamp, VersionVector};
+use session::{Time, Timestamp, VersionVector};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::entry::Entry;
 use crate::limits::{PART_BYTES, SEARCHED_MEMBERS_MAX, SMALL_SET_RECORDS_MAX};
 use crate::record::{self, Record, Role};
+use crate::sessions::{KeyHash, LocalRecords, RecordData, RecordId};
 use crate::sorted_sets::{Scores, split};
 use crate::{Host, Key, Keyspace, Kind};
 
-/// The summaries of the large sets that this node has used lately, by the key of their user. They
-/// take about 5 bytes for each member.
+/// The summaries of the large sets that this node has used lately. They take about 5 bytes for each
+/// member.
 #[derive(Default)]
-pub(crate) struct LargeSets(Mutex<BTreeMap<SessionKey, LargeSet>>);
+pub(crate) struct LargeSets(Mutex<BTreeMap<KeyHash, LargeSet>>);
 
 #[derive(Default)]
 struct LargeSet {
-    /// In the order of their keys.
+    /// In the order of their ids.
     summaries: Vec<Summary>,
     /// True if a command has used the set since the last call of [`LargeSets::forget_unused`].
     is_used: bool,
@@ -33,7 +33,7 @@ struct LargeSet {
 
 /// What one version of a record holds.
 struct Summary {
-    key: SessionKey,
+    id: RecordId,
     version: VersionVector,
     created: Timestamp,
     /// `None` unless it is a lasting record of a set or sorted set.
@@ -92,23 +92,18 @@ impl<H: Host> Keyspace<H> {
     }
 
     fn part_with(&self, key: Key<'_>, wanted: &Wanted) -> Option<Entry> {
-        let user = key.user();
-        let user_key = user.key();
+        let hash = KeyHash::of(key);
         let now = self.now();
-        let entry = self.host().read_own_copies(user_key, |node| {
-            let records = || {
-                let neighbours = node.store().sessions_in(user_key.prefix_range());
-                neighbours.filter(|(_, it)| it.header.user.as_ref() == Some(&user))
-            };
-            let is_small = records().nth(SMALL_SET_RECORDS_MAX).is_none();
-            if is_small || node.expects_sessions(user_key, self.host().local_time()) {
+        let entry = self.read_local_key(&hash, |local| {
+            let is_small = local.iter().nth(SMALL_SET_RECORDS_MAX).is_none();
+            if is_small || local.may_lack() {
                 return None;
             }
             let mut sets = self.0.large_sets.lock();
-            let set = sets.entry(user_key).or_default();
-            set.update(records());
-            set.select(wanted, node.store(), now)
-        })??;
+            let set = sets.entry(hash.clone()).or_default();
+            set.update(local.iter());
+            set.select(wanted, local, now)
+        })?;
         if !entry.exists() {
             return None;
         }
@@ -123,25 +118,25 @@ impl LargeSets {
         self.lock().retain(|_, set| std::mem::take(&mut set.is_used));
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionKey, LargeSet>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyHash, LargeSet>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl LargeSet {
-    /// `records` are all records of the name, in the order of their keys.
-    fn update<'a>(&mut self, records: impl Iterator<Item = (SessionKey, &'a Session)>) {
+    /// `records` are all records of the name, in the order of their ids.
+    fn update<'a>(&mut self, records: impl Iterator<Item = (RecordId, &'a RecordData)>) {
         self.is_used = true;
         let summaries = &mut self.summaries;
         let mut at = 0;
-        for (key, session) in records {
-            while at < summaries.len() && summaries[at].key < key {
+        for (id, data) in records {
+            while at < summaries.len() && summaries[at].id < id {
                 summaries.remove(at);
             }
-            if at == summaries.len() || summaries[at].key != key {
-                summaries.insert(at, Summary::of(key, session));
-            } else if summaries[at].version != session.version {
-                summaries[at] = Summary::of(key, session);
+            if at == summaries.len() || summaries[at].id != id {
+                summaries.insert(at, Summary::of(id, data));
+            } else if summaries[at].version != data.version {
+                summaries[at] = Summary::of(id, data);
             }
             at += 1;
         }
@@ -151,7 +146,12 @@ impl LargeSet {
     /// Besides the wanted records, it takes those that an addition may use: the newest, the newest
     /// with room, and the empty ones. `None` if the records differ in kind, or if one of them no
     /// longer counts. Only all records together tell what such a key holds.
-    fn select(&self, wanted: &Wanted, store: &Store, now: Time) -> Option<Entry> {
+    fn select<H: Host>(
+        &self,
+        wanted: &Wanted,
+        local: &LocalRecords<'_, H>,
+        now: Time,
+    ) -> Option<Entry> {
         let kind = self.summaries.first()?.kind?;
         let mut selected = Vec::new();
         let mut newest: Option<&Summary> = None;
@@ -161,17 +161,15 @@ impl LargeSet {
             if summary.kind != Some(kind) || summary.end <= now {
                 return None;
             }
-            if summary.has_predecessor
-                && record::continues_deleted(store.session(summary.key)?, store)
-            {
+            if summary.has_predecessor && local.continues_deleted(local.get(summary.id)?) {
                 return None;
             }
             if summary.filter.is_empty() {
-                selected.push(summary.key);
+                selected.push(summary.id);
                 continue;
             }
             if summary.may_have(wanted) {
-                selected.push(summary.key);
+                selected.push(summary.id);
             }
             if newest.is_none_or(|it| it.created < summary.created) {
                 newest = Some(summary);
@@ -183,13 +181,13 @@ impl LargeSet {
             }
             bytes += summary.bytes;
         }
-        selected.extend(newest.into_iter().chain(newest_with_room).map(|it| it.key));
+        selected.extend(newest.into_iter().chain(newest_with_room).map(|it| it.id));
         selected.sort_unstable();
         selected.dedup();
 
         let mut records = Vec::with_capacity(selected.len());
-        for key in selected {
-            records.push(Record::new(key, store.session(key)?.clone())?);
+        for id in selected {
+            records.push(Record::new(id, local.get(id)?.clone())?);
         }
         let mut entry = Entry::new(records, now);
         entry.unread_bytes = bytes - entry.bytes();
@@ -198,25 +196,25 @@ impl LargeSet {
 }
 
 impl Summary {
-    fn of(key: SessionKey, session: &Session) -> Self {
-        let kind = match record::identity(session) {
+    fn of(id: RecordId, data: &RecordData) -> Self {
+        let kind = match record::identity(data) {
             Some((Role::Data(kind @ (Kind::Set | Kind::SortedSet)), _)) => Some(kind),
             Some(_) | None => None,
         };
         let mut summary = Self {
-            key,
-            version: session.version.clone(),
-            created: session.header.created,
-            kind: kind.filter(|_| record::is_lasting(session)),
-            end: kind.map_or(Time(0), |kind| record::end_of(session, Role::Data(kind))),
-            has_predecessor: record::predecessor(session).is_some(),
-            bytes: session.size_bytes(),
+            id,
+            version: data.version.clone(),
+            created: data.header.created,
+            kind: kind.filter(|_| record::is_lasting(data)),
+            end: kind.map_or(Time(0), |kind| record::end_of(data, Role::Data(kind))),
+            has_predecessor: record::predecessor(data).is_some(),
+            bytes: data.size_bytes(),
             lowest_score: f64::INFINITY,
             highest_score: f64::NEG_INFINITY,
             // With two members for each word, about one filter in 2,000 gives a false answer.
-            filter: vec![0; record::elements(session).count().div_ceil(2)],
+            filter: vec![0; record::elements(data).count().div_ceil(2)],
         };
-        for element in record::elements(session) {
+        for element in record::elements(data) {
             let (member, score) =
                 if kind == Some(Kind::SortedSet) { split(element) } else { (element, 0.0) };
             summary.lowest_score = summary.lowest_score.min(score);

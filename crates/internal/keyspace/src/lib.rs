@@ -1,8 +1,8 @@
 //! The keys of the Redis port of `replica-node`: strings, hashes, sets and sorted sets, stored as
 //! replicated sessions on a [`Host`]. Not a stable API.
 //!
-//! The hash of a name is a *user*, and the data is in *records*: sessions of that user with random
-//! keys. So one slot has all records of a name, and a deleted name can be used again at once.
+//! The value of a key is in *records*: usually one, but several in a large set, or after two nodes
+//! have created the key at once.
 //! Clients have no tokens, so every write waits for all owners.
 //!
 //! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
@@ -18,8 +18,8 @@
 //!            large_sets finds the few that matter among hundreds
 //!            eviction tells the node which of them are read
 //! meaning    entry: what the records of a name mean together
-//! layout     record, elements, counters, number: how a session stores a record
-//! host       what all of this needs from the node
+//! layout     record, elements, counters, number: the attributes of a record
+//! host       sessions maps keys and records onto users and sessions; host is the node that has them
 //! ```
 
 mod additions;
@@ -42,6 +42,7 @@ mod number;
 mod provisional;
 mod reading;
 mod record;
+mod sessions;
 mod sets;
 mod sorted_sets;
 mod strings;
@@ -64,7 +65,8 @@ pub use self::events::Message;
 pub use self::host::{Host, NewSession, Settings};
 pub use self::inspection::{KeyCount, RecordSummary};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
-pub use self::locks::{RecordId, SharedLock};
+pub use self::locks::SharedLock;
+pub use self::sessions::RecordId;
 pub use self::sorted_sets::{ScoreCounts, ScoreIf};
 
 /// The keys of all databases. Clones share them, and keep the node running.

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use session::{SessionKey, Time};
+use session::Time;
 
 use crate::entry::Entry;
-use crate::writing::Restarts;
+use crate::sessions::RecordId;
+use crate::writing::{Attempt, Restarts};
 use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// What follows the name of a shared lock in the name of its readers.
@@ -18,10 +19,6 @@ const READERS_SUFFIX: &[u8] = b":__readers__";
 /// The hash of the readers outlives the last one by this many milliseconds. So readers that set its
 /// expiry at the same time seldom need to correct each other.
 const READERS_LINGER_MS: u64 = 60_000;
-
-/// Tells a key from one that is created under the same name after its deletion or expiry.
-#[derive(Clone, Copy)]
-pub struct RecordId(SessionKey);
 
 /// A lock for one writer or many readers, as one of its users sees it.
 pub struct SharedLock<'a, H: Host> {
@@ -43,7 +40,7 @@ impl<H: Host> Keyspace<H> {
     /// The string of a key, and the id of the record that holds it.
     pub async fn get_with_record_id(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, RecordId)>> {
         let entry = self.entry(key).await?;
-        let id = entry.live.first().map(|record| RecordId(record.key));
+        let id = entry.live.first().map(|record| record.id);
         Ok(entry.string()?.map(<[u8]>::to_vec).zip(id))
     }
 
@@ -55,7 +52,7 @@ impl<H: Host> Keyspace<H> {
         id: RecordId,
         expiry: Expiry,
     ) -> Result<bool> {
-        let has_record = |entry: &Entry| Ok(entry.live.iter().any(|record| record.key == id.0));
+        let has_record = |entry: &Entry| Ok(entry.live.iter().any(|record| record.id == id));
         self.expire_own(key, expiry, has_record).await
     }
 
@@ -73,7 +70,7 @@ impl<H: Host> Keyspace<H> {
             if !is_own(&entry)? {
                 return Ok(false);
             }
-            if self.write_expiry(key, &entry, expiry).await? {
+            if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
                 return Ok(true);
             }
             restarts.pause().await?;

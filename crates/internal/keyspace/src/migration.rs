@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use session::{EndReason, Slot};
+use session::Slot;
 use tokio::task::coop::consume_budget;
 
 use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
-use crate::reading::{Needs, slot_keys};
+use crate::reading::Needs;
+use crate::sessions::DISCARDED;
 use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
 
 impl<H: Host> Keyspace<H> {
     /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
     /// processes outside of it.
     pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
         Ok(entry.string()?.map(<[u8]>::to_vec))
     }
 
@@ -22,12 +23,10 @@ impl<H: Host> Keyspace<H> {
     pub async fn used_databases(&self) -> BTreeSet<u8> {
         let mut used = BTreeSet::new();
         for slot in 0..Slot::COUNT {
-            let keys = slot_keys(slot);
-            let first = *keys.start();
-            let is_complete = self.host().read_own_copies(first, |node| {
-                let records = node.store().sessions_in(keys).filter_map(|(_, it)| Key::of(it));
+            let is_complete = self.read_local_slot(slot, |local| {
+                let records = local.iter().filter_map(|(_, it)| Key::of(it));
                 used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
-                !node.expects_sessions(first, self.host().local_time())
+                !local.may_lack()
             });
             if is_complete != Some(true) {
                 return (0..DATABASES).collect();
@@ -40,9 +39,8 @@ impl<H: Host> Keyspace<H> {
     /// True if this node has a record of a client's key. It asks no other node.
     pub async fn holds_keys(&self) -> bool {
         for slot in 0..Slot::COUNT {
-            let keys = slot_keys(slot);
-            let is_held = self.host().read_own_copies(*keys.start(), |node| {
-                let mut records = node.store().sessions_in(keys).filter_map(|(_, it)| Key::of(it));
+            let is_held = self.read_local_slot(slot, |local| {
+                let mut records = local.iter().filter_map(|(_, it)| Key::of(it));
                 records.any(|key| key.database < DATABASES)
             });
             if is_held == Some(true) {
@@ -67,7 +65,7 @@ impl<H: Host> Keyspace<H> {
     /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.
     pub async fn discard(&self, key: Key<'_>) -> Result<()> {
         let entry = self.entry_with(key, Needs::AllRecords).await?;
-        self.end_all(&entry.live, EndReason::Forced).await
+        self.end_all(&entry.live, DISCARDED).await
     }
 
     /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
@@ -75,13 +73,13 @@ impl<H: Host> Keyspace<H> {
         if !(self.0.is_final)(key.name) {
             return Ok(());
         }
-        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
         self.remove(key, &entry).await
     }
 
     /// True if the name is final and was deleted.
     pub async fn is_write_blocked(&self, key: Key<'_>) -> Result<bool> {
         Ok((self.0.is_final)(key.name)
-            && self.look_up(key, Needs::AnyRecord).await?.0.is_write_blocked)
+            && self.look_up(key, Needs::AnyRecord).await?.entry.is_write_blocked)
     }
 }

@@ -18,6 +18,7 @@ use crate::entry::Entry;
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
 use crate::reading::Needs;
 use crate::record::NEVER;
+use crate::writing::Attempt;
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// A database and a name.
@@ -181,7 +182,7 @@ impl<H: Host> Keyspace<H> {
 
     /// The records of a key that still have this provisional expiry.
     async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
-        let (mut entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
         if !entry.exists() {
             self.check_not_expired(given)?;
         }
@@ -190,7 +191,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     async fn replace_provisional(&self, entry: &Entry, given: GivenExpiry, by: Time) -> Result<()> {
-        if !self.write_expiry_time(entry, by).await? {
+        if self.write_expiry_time(entry, by).await? == Attempt::Conflict {
             self.check_not_expired(given)?;
         }
         Ok(())

@@ -1,22 +1,29 @@
 //! Finding the records of a name or of a slot, here or at an owner.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use futures_util::future::try_join_all;
-use protocol::{KeyRange, OpenOutcome, RangePage};
-use session::reserved::NAMESPACE;
-use session::{Session, SessionKey, Slot};
+use session::Slot;
 use tokio::time::{sleep, timeout};
 
 use crate::entry::Entry;
 use crate::limits::{LOOKUP_RETRY_INTERVAL, SCAN_SLOTS_MAX};
 use crate::record::{self, Record};
+use crate::sessions::{KeyHash, LocalRecords, RecordData, RecordId, record_ids_of_slot};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
 
 /// Records, and whether a process outside of the cluster may hold more.
-struct FoundRecords {
-    records: Vec<Record>,
-    may_lack: bool,
+pub(crate) struct FoundRecords {
+    pub(crate) records: Vec<Record>,
+    pub(crate) may_lack: bool,
+}
+
+/// The state of a key in this cluster.
+pub(crate) struct Lookup {
+    pub(crate) entry: Entry,
+    /// False if a record that the command needs may exist outside of the cluster.
+    pub(crate) is_certain: bool,
 }
 
 /// What a command must find while records may exist outside of the cluster.
@@ -28,6 +35,19 @@ pub(crate) enum Needs {
 }
 
 impl FoundRecords {
+    fn among<H: Host>(
+        local: &LocalRecords<'_, H>,
+        is_wanted: impl Fn(&RecordData) -> bool,
+    ) -> Self {
+        let mut records = Vec::new();
+        for (id, data) in local.iter() {
+            if is_wanted(data) && !local.continues_deleted(data) {
+                records.extend(Record::new(id, data.clone()));
+            }
+        }
+        Self { records, may_lack: local.may_lack() }
+    }
+
     fn meets(&self, needs: Needs) -> bool {
         !self.may_lack || (needs == Needs::AnyRecord && !self.records.is_empty())
     }
@@ -53,14 +73,14 @@ impl<H: Host> Keyspace<H> {
     }
 
     async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
-        let (first, last) = slot_keys(slot).into_inner();
-        let range = KeyRange { first, last, namespace: record::namespace(database) };
-        let is_wanted =
-            |it: &Session| it.attributes.register(NAMESPACE) == Some(range.namespace.bytes());
+        let namespace = record::namespace(database);
         let found = loop {
-            let found = match self.find_locally(first, last, &is_wanted) {
+            let local = self.read_local_slot(slot, |local| {
+                FoundRecords::among(local, |data| record::is_in_namespace(data, &namespace))
+            });
+            let found = match local {
                 Some(found) if !found.may_lack => found,
-                Some(_) | None => self.fetch(range.clone()).await?,
+                Some(_) | None => self.fetch(database, record_ids_of_slot(slot)).await?,
             };
             if !found.may_lack {
                 break found;
@@ -85,7 +105,7 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn entry_with(&self, key: Key<'_>, needs: Needs) -> Result<Entry> {
         self.in_time(async {
             loop {
-                let (entry, is_certain) = self.look_up(key, needs).await?;
+                let Lookup { entry, is_certain } = self.look_up(key, needs).await?;
                 if is_certain {
                     self.note_read(&entry);
                     return Ok(entry);
@@ -102,78 +122,30 @@ impl<H: Host> Keyspace<H> {
         timeout(self.0.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
     }
 
-    /// The state of a key in this cluster, and false if a needed record may exist outside.
-    pub(crate) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<(Entry, bool)> {
-        let user = key.user();
-        let (first, last) = user.key().prefix_range().into_inner();
-        let is_wanted = |it: &Session| it.header.user.as_ref() == Some(&user);
-        let mut found = match self.find_locally(first, last, &is_wanted) {
+    /// Unlike [`entry`](Self::entry), it does not wait for processes outside of the cluster.
+    pub(crate) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<Lookup> {
+        let hash = KeyHash::of(key);
+        let local = self.read_local_key(&hash, |local| Some(FoundRecords::among(local, |_| true)));
+        let mut found = match local {
             Some(found) if found.meets(needs) => found,
             Some(_) | None => {
-                let namespace = record::namespace(key.database);
-                Box::pin(self.in_time(self.fetch(KeyRange { first, last, namespace }))).await?
+                Box::pin(self.in_time(self.fetch(key.database, hash.record_ids()))).await?
             }
         };
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.meets(needs);
-        Ok((Entry::new(found.records, self.now()), is_certain))
-    }
-
-    /// The records in a range, if this node may serve them alone.
-    fn find_locally(
-        &self,
-        first: SessionKey,
-        last: SessionKey,
-        is_wanted: &dyn Fn(&Session) -> bool,
-    ) -> Option<FoundRecords> {
-        self.host().read_own_copies(first, |node| {
-            let counts = |it| is_wanted(it) && !record::continues_deleted(it, node.store());
-            let sessions = node.store().sessions_in(first..=last).filter(|(_, it)| counts(it));
-            let records = sessions.filter_map(|(key, it)| Record::new(key, it.clone())).collect();
-            FoundRecords {
-                records,
-                may_lack: node.expects_sessions(first, self.host().local_time()),
-            }
-        })
+        Ok(Lookup { entry: Entry::new(found.records, self.now()), is_certain })
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,
     /// because some clients sign their user out after any error: call it [in time](Self::in_time).
-    async fn fetch(&self, range: KeyRange) -> Result<FoundRecords> {
+    async fn fetch(&self, database: u8, ids: RangeInclusive<RecordId>) -> Result<FoundRecords> {
         loop {
-            match self.fetch_once(range.clone()).await {
+            match self.fetch_once(database, ids.clone()).await {
                 Err(KeyspaceError::NotReady) if !self.host().is_closed() => {}
                 fetched => return fetched,
             }
             sleep(LOOKUP_RETRY_INTERVAL).await;
         }
     }
-
-    // Rule range-reads (N5).
-    async fn fetch_once(&self, mut range: KeyRange) -> Result<FoundRecords> {
-        let mut found = FoundRecords { records: Vec::new(), may_lack: false };
-        loop {
-            let page = self.host().read_range(&range).await?;
-            let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
-            for key in unconfirmed {
-                match self.host().read_session(key).await {
-                    OpenOutcome::Session { session, .. } => sessions.push((key, *session)),
-                    OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
-                    OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
-                }
-            }
-            found.records.extend(sessions.into_iter().filter_map(|(key, it)| Record::new(key, it)));
-            found.may_lack |= may_lack;
-            let Some(next) = next else { return Ok(found) };
-            range.first = next;
-        }
-    }
-}
-
-/// All keys of a slot.
-pub(crate) const fn slot_keys(slot: u16) -> std::ops::RangeInclusive<SessionKey> {
-    const SLOT_BITS: u32 = Slot::COUNT.ilog2();
-    let first = (slot as u128) << (u128::BITS - SLOT_BITS);
-    let last = first | u128::MAX >> SLOT_BITS;
-    SessionKey(first.to_be_bytes())..=SessionKey(last.to_be_bytes())
 }

@@ -1,12 +1,11 @@
-//! How a session stores a record.
+//! The attributes of a record.
 //!
 //! ```text
-//! user                the hash of database and name
 //! replica.namespace   "resp." and the database, which no application can name
 //! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier
 //! k                   its kind · the name
 //! v                   a string
-//! p                   the key of the record whose content it continues
+//! p                   the id of the record whose content it continues
 //! m                   the members of a set; in a sorted set, each is followed by its score
 //! f<field>            the value of a field
 //! h<hash of a field>  length of the field · field · value, if the field is no valid name
@@ -15,15 +14,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use protocol::{StateRef, Store};
 use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue,
-    EndReason, RECORD_USER_PREFIX, Session, SessionKey, Time, Timestamp, UserName,
+    Time, Timestamp,
 };
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
+use crate::sessions::{RecordData, RecordId};
 use crate::{Key, Kind};
 
 /// The expiry of a key that has none.
@@ -34,11 +33,6 @@ pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
 
 const NAMESPACE_PREFIX: &str = "resp.";
-
-const USER_PREFIX: &[u8] = RECORD_USER_PREFIX.as_bytes();
-
-/// Bytes of the hash in a user. Its 23 characters need no allocation.
-const USER_HASH_BYTES: usize = 15;
 
 /// The purpose of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,16 +64,6 @@ impl Role {
 }
 
 impl<'a> Key<'a> {
-    /// The user of its records.
-    pub(crate) fn user(self) -> UserName {
-        let hash = Sha256::new().chain_update([self.database]).chain_update(self.name).finalize();
-        let mut user = [0; USER_PREFIX.len() + USER_HASH_BYTES / 3 * 4];
-        let (prefix, text) = user.split_at_mut(USER_PREFIX.len());
-        prefix.copy_from_slice(USER_PREFIX);
-        URL_SAFE_NO_PAD.encode_slice(&hash[..USER_HASH_BYTES], text).expect("the text fits");
-        UserName::new(str::from_utf8(&user).expect("it is ASCII")).expect("it is short")
-    }
-
     /// The edits with which each of its records begins.
     pub(crate) fn first_edits(self, role: Role, expiry: Time) -> Vec<Edit> {
         let register = |name, value| Edit::SetRegister(AttributeName::from_static(name), value);
@@ -93,12 +77,12 @@ impl<'a> Key<'a> {
         edits
     }
 
-    /// The key of which the session is a record.
+    /// The key of a record; `None` for the session of an application.
     #[must_use]
-    pub fn of(session: &'a Session) -> Option<Self> {
-        let namespace = str::from_utf8(session.attributes.register(NAMESPACE)?).ok()?;
+    pub fn of(data: &'a RecordData) -> Option<Self> {
+        let namespace = str::from_utf8(data.attributes.register(NAMESPACE)?).ok()?;
         let database = namespace.strip_prefix(NAMESPACE_PREFIX)?.parse().ok()?;
-        Some(Self { database, name: identity(session)?.1 })
+        Some(Self { database, name: identity(data)?.1 })
     }
 }
 
@@ -107,74 +91,72 @@ pub(crate) fn namespace(database: u8) -> EncodedValue {
     format!("{NAMESPACE_PREFIX}{database}").as_str().into()
 }
 
-/// The role and the name of a record; `None` for another session.
-pub(crate) fn identity(session: &Session) -> Option<(Role, &[u8])> {
-    if !session.header.is_record() {
+pub(crate) fn is_in_namespace(data: &RecordData, namespace: &EncodedValue) -> bool {
+    data.attributes.register(NAMESPACE) == Some(namespace.bytes())
+}
+
+/// The role and the name of a record; `None` for the session of an application.
+pub(crate) fn identity(data: &RecordData) -> Option<(Role, &[u8])> {
+    if !data.header.is_record() {
         return None;
     }
-    let (tag, name) = session.attributes.register(RECORD_IDENTITY)?.split_first()?;
+    let (tag, name) = data.attributes.register(RECORD_IDENTITY)?.split_first()?;
     Some((Role::ALL.into_iter().find(|role| role.tag() == *tag)?, name))
 }
 
 /// The expiry that a record was given.
-pub(crate) fn expiry(session: &Session) -> Time {
-    let time = session.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
+pub(crate) fn expiry(data: &RecordData) -> Time {
+    let time = data.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
 }
 
 /// True if a record lives as long as its key. Those of earlier releases may not.
-pub(crate) const fn is_lasting(session: &Session) -> bool {
-    let header = &session.header;
+pub(crate) const fn is_lasting(data: &RecordData) -> bool {
+    let header = &data.header;
     header.hard_deadline.since(header.created.hlc.time()) > ABSOLUTE_TIMEOUT_MS_MAX
 }
 
 /// When the life of a record is over, whatever its expiry.
-pub(crate) fn life_end(session: &Session, role: Role) -> Time {
-    if is_lasting(session) {
-        return session.header.hard_deadline;
+pub(crate) fn life_end(data: &RecordData, role: Role) -> Time {
+    if is_lasting(data) {
+        return data.header.hard_deadline;
     }
     let life_ms = if role == Role::Data(Kind::Set) { SET_LIFE_MS } else { LIFE_MS };
-    session.header.created.hlc.time().plus(life_ms)
+    data.header.created.hlc.time().plus(life_ms)
 }
 
 /// When a record expires, or its life is over.
-pub(crate) fn end_of(session: &Session, role: Role) -> Time {
-    expiry(session).min(life_end(session, role))
+pub(crate) fn end_of(data: &RecordData, role: Role) -> Time {
+    expiry(data).min(life_end(data, role))
 }
 
 /// The string that was written to a record, without later additions.
-pub(crate) fn string(session: &Session) -> &[u8] {
-    session.attributes.register(VALUE.as_str()).unwrap_or_default()
+pub(crate) fn string(data: &RecordData) -> &[u8] {
+    data.attributes.register(VALUE.as_str()).unwrap_or_default()
 }
 
 /// The record that was too old for the content of this one.
-pub(crate) fn predecessor(session: &Session) -> Option<SessionKey> {
-    session.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(SessionKey)
-}
-
-/// True if a record continues a key that was deleted. It does not count, and the sweep ends it.
-pub(crate) fn continues_deleted(session: &Session, store: &Store) -> bool {
-    let predecessor = predecessor(session).and_then(|key| store.get(key));
-    matches!(predecessor, Some(StateRef::Ended(end)) if end.reason == EndReason::Logout)
+pub(crate) fn predecessor(data: &RecordData) -> Option<RecordId> {
+    data.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(session::SessionKey)
 }
 
 /// True for a hash without fields and a set without members.
-pub(crate) fn is_empty(session: &Session, role: Role) -> bool {
+pub(crate) fn is_empty(data: &RecordData, role: Role) -> bool {
     match role {
         Role::Data(Kind::String) | Role::Marker => false,
-        Role::Data(Kind::Set | Kind::SortedSet) => elements(session).next().is_none(),
+        Role::Data(Kind::Set | Kind::SortedSet) => elements(data).next().is_none(),
         Role::Data(Kind::Hash) => {
             // Most hashes have a field as their first attribute, and `present` copies all.
-            let mut named = session.attributes.iter();
+            let mut named = data.attributes.iter();
             !named.any(|(name, it)| is_field(&name) && it.content.kind() != AttributeKind::Absent)
-                && !session.present().any(|(name, _)| is_field(&name))
+                && !data.present().any(|(name, _)| is_field(&name))
         }
     }
 }
 
 /// The elements in a record of a set or sorted set.
-pub(crate) fn elements(session: &Session) -> impl Iterator<Item = &[u8]> {
-    session.attributes.elements(MEMBERS.as_str())
+pub(crate) fn elements(data: &RecordData) -> impl Iterator<Item = &[u8]> {
+    data.attributes.elements(MEMBERS.as_str())
 }
 
 /// The register of a field.
@@ -217,48 +199,48 @@ fn is_field(register: &AttributeName) -> bool {
 /// A copy of a record.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
-    pub(crate) key: SessionKey,
-    pub(crate) session: Session,
+    pub(crate) id: RecordId,
+    pub(crate) data: RecordData,
     pub(crate) role: Role,
 }
 
 impl Record {
     /// `None` if the session is no record.
-    pub(crate) fn new(key: SessionKey, session: Session) -> Option<Self> {
-        let (role, _) = identity(&session)?;
-        Some(Self { key, session, role })
+    pub(crate) fn new(id: RecordId, data: RecordData) -> Option<Self> {
+        let (role, _) = identity(&data)?;
+        Some(Self { id, data, role })
     }
 
     pub(crate) fn name(&self) -> &[u8] {
-        identity(&self.session).map_or(&[], |(_, name)| name)
+        identity(&self.data).map_or(&[], |(_, name)| name)
     }
 
     pub(crate) const fn created(&self) -> Time {
-        self.session.header.created.hlc.time()
+        self.data.header.created.hlc.time()
     }
 
     pub(crate) fn last_write(&self) -> Time {
-        self.session.version.newest().time()
+        self.data.version.newest().time()
     }
 
     /// True if it may take a new string or new members.
     pub(crate) const fn is_fresh(&self, now: Time) -> bool {
-        is_lasting(&self.session) || now.since(self.created()) < FRESH_MS
+        is_lasting(&self.data) || now.since(self.created()) < FRESH_MS
     }
 
     /// The expiry that it was given.
     pub(crate) fn expiry(&self) -> Time {
-        expiry(&self.session)
+        expiry(&self.data)
     }
 
     /// When it expires, or its life is over.
     pub(crate) fn end(&self) -> Time {
-        end_of(&self.session, self.role)
+        end_of(&self.data, self.role)
     }
 
     /// When this register was last written.
     pub(crate) fn stamp_of(&self, register: &AttributeName) -> Option<Timestamp> {
-        self.session.attribute(register)?.since
+        self.data.attribute(register)?.since
     }
 
     /// The edit that gives it this expiry, unless it has none and needs none. The register keeps the
@@ -266,13 +248,12 @@ impl Record {
     /// must outlast it.
     // Rule tombstone-until-expiry (T6).
     pub(crate) fn write_expiry(&self, expiry: Time, now: Time) -> Option<Edit> {
-        let latest =
-            match self.session.attributes.register(EXPIRES_AT).and_then(<[u8]>::first_chunk) {
-                Some(latest) => expiry.max(Time(u64::from_be_bytes(*latest))),
-                None if expiry == NEVER => return None,
-                None if now.since(self.created()) < EXPIRY_FOLLOWS_MS => expiry,
-                None => NEVER,
-            };
+        let latest = match self.data.attributes.register(EXPIRES_AT).and_then(<[u8]>::first_chunk) {
+            Some(latest) => expiry.max(Time(u64::from_be_bytes(*latest))),
+            None if expiry == NEVER => return None,
+            None if now.since(self.created()) < EXPIRY_FOLLOWS_MS => expiry,
+            None => NEVER,
+        };
         let times = [latest.0.to_be_bytes(), expiry.0.to_be_bytes()];
         let times = times[..if latest == expiry { 1 } else { 2 }].as_flattened();
         Some(Edit::SetRegister(AttributeName::from_static(EXPIRES_AT), times.into()))

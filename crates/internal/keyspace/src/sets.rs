@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::reading::Needs;
-use crate::writing::Restarts;
+use crate::writing::{Attempt, Restarts};
 use crate::{Host, Key, Keyspace, Kind, Result, record};
 
 impl<H: Host> Keyspace<H> {
@@ -43,7 +43,7 @@ impl<H: Host> Keyspace<H> {
             // A member that only an old record has is added again, so that it stays.
             let mut missing = added.clone();
             for fresh in entry.live.iter().filter(|it| it.is_fresh(entry.now)) {
-                for held in record::elements(&fresh.session) {
+                for held in record::elements(&fresh.data) {
                     missing.remove(held);
                 }
             }
@@ -51,6 +51,7 @@ impl<H: Host> Keyspace<H> {
             self.check_room(&entry, &missing)?;
             if entry.is_write_blocked
                 || self.insert_elements((key, Kind::Set), &entry, &missing).await?
+                    == Attempt::Written
             {
                 return Ok(new);
             }

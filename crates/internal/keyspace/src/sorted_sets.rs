@@ -13,7 +13,7 @@ use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::reading::Needs;
 use crate::record::{self, MEMBERS};
-use crate::writing::Restarts;
+use crate::writing::{Attempt, Restarts};
 use crate::{Condition, Host, Key, Keyspace, Kind, Result};
 
 /// A range of scores.
@@ -115,7 +115,9 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            if entry.is_write_blocked || self.write_scores(key, &entry, written).await? {
+            if entry.is_write_blocked
+                || self.write_scores(key, &entry, written).await? == Attempt::Written
+            {
                 return Ok(counts);
             }
             restarts.pause().await?;
@@ -185,18 +187,18 @@ impl<H: Host> Keyspace<H> {
         Ok(removed.len())
     }
 
-    /// A member stays in its record, so that no read misses it. False if a record has ended.
+    /// A member stays in its record, so that no read misses it.
     async fn write_scores(
         &self,
         key: Key<'_>,
         entry: &Entry,
         scores: BTreeMap<&[u8], f64>,
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         let mut unplaced = scores.clone();
         let mut changes = Vec::new();
         for record in &entry.live {
             let mut edits = Vec::new();
-            for held in record::elements(&record.session) {
+            for held in record::elements(&record.data) {
                 let (member, _) = split(held);
                 if scores.contains_key(member) {
                     edits.push((held, unplaced.remove(member).map(|it| join(member, it))));
@@ -214,8 +216,8 @@ impl<H: Host> Keyspace<H> {
                 let inserted = part.iter().filter_map(|it| it.1.as_deref());
                 let insertions = inserted.map(|element| Edit::Insert(MEMBERS, element.into()));
                 let edits = removals.chain(insertions).collect();
-                if !self.edit(record, edits).await? {
-                    return Ok(false);
+                if self.edit(record, edits).await? == Attempt::Conflict {
+                    return Ok(Attempt::Conflict);
                 }
             }
         }

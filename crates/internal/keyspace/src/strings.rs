@@ -1,58 +1,58 @@
 //! Commands for strings.
 
 use protocol::Commit;
-use session::{Edit, EndReason, Session, SessionKey, Time};
+use session::{Edit, Time};
 
 use crate::claims::WithoutTurn;
 use crate::counters::{self, Counters};
 use crate::entry::Entry;
 use crate::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
-use crate::writing::{Creation, NewRecord, Restarts, editing};
+use crate::sessions::{DISCARDED, KeyHash, LocalRecords, RecordData, RecordId};
+use crate::writing::{Attempt, Creation, NewRecord, Restarts, editing};
 use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
+
+/// What the records on this node tell about a string. Unlike an [`Entry`], this allocates nothing.
+enum LocalString<'a> {
+    /// The key certainly has no record.
+    Absent,
+    /// The only record of the key: a string without additions, which may have expired.
+    OnlyRecord(RecordId, &'a RecordData),
+    /// Only the whole entry can tell.
+    Unknown,
+}
+
+impl<'a> LocalString<'a> {
+    fn of<H: Host>(key: Key<'_>, local: &'a LocalRecords<'_, H>) -> Self {
+        let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
+        match (records.next(), records.next()) {
+            (Some((id, data)), None)
+                if record::identity(data) == Some((STRING, key.name))
+                    && !counters::is_in_string(data) =>
+            {
+                Self::OnlyRecord(id, data)
+            }
+            (None, _) if !local.may_lack() => Self::Absent,
+            (Some(_) | None, _) => Self::Unknown,
+        }
+    }
+}
 
 impl<H: Host> Keyspace<H> {
     /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
     /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
     pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
         let now = self.now();
-        self.with_only_string(key, |only| {
-            let live = only.filter(|(_, it)| now < record::end_of(it, STRING));
-            if live.is_some_and(|(_, it)| self.must_note_read(it)) {
-                return None;
+        self.read_local_key(&KeyHash::of(key), |local| match LocalString::of(key, local) {
+            LocalString::Absent => Some(reply(None)),
+            LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
+                Some(reply(None))
             }
-            Some(reply(live.map(|(_, it)| record::string(it))))
-        })?
-    }
-
-    /// Calls `read` under the lock of a shard, for a name whose only record is a string without
-    /// additions, or that certainly has no record. Unlike an [`Entry`], this allocates nothing.
-    fn with_only_string<R>(
-        &self,
-        key: Key<'_>,
-        read: impl FnOnce(Option<(SessionKey, &Session)>) -> R,
-    ) -> Option<R> {
-        let user = key.user();
-        let user_key = user.key();
-        self.host().read_own_copies(user_key, |node| {
-            let sessions = node.store().sessions_in(user_key.prefix_range());
-            let records = sessions.filter(|(_, it)| it.header.user.as_ref() == Some(&user));
-            let mut records =
-                records.filter(|(_, it)| !record::continues_deleted(it, node.store()));
-            match (records.next(), records.next()) {
-                (Some(only), None)
-                    if record::identity(only.1) == Some((STRING, key.name))
-                        && !counters::is_in_string(only.1) =>
-                {
-                    Some(read(Some(only)))
-                }
-                (None, _) if !node.expects_sessions(user_key, self.host().local_time()) => {
-                    Some(read(None))
-                }
-                (Some(_) | None, _) => None,
-            }
-        })?
+            LocalString::OnlyRecord(_, data) if self.must_note_read(data) => None,
+            LocalString::OnlyRecord(_, data) => Some(reply(Some(record::string(data)))),
+            LocalString::Unknown => None,
+        })
     }
 
     /// The string of a key.
@@ -72,7 +72,7 @@ impl<H: Host> Keyspace<H> {
             && self.1.provisional.is_none()
             && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
-            && self.commit_edits(commit).await?
+            && self.commit_edits(commit).await? == Attempt::Written
         {
             return Ok(true);
         }
@@ -82,10 +82,13 @@ impl<H: Host> Keyspace<H> {
     /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
     /// [`replace`](Self::replace) would make.
     fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
-        let only = self.with_only_string(key, |only| only.map(|(key, it)| (key, it.clone())));
-        let (key, session) = only??;
+        let record = self.read_local_key(&KeyHash::of(key), |local| {
+            let LocalString::OnlyRecord(id, data) = LocalString::of(key, local) else {
+                return None;
+            };
+            Some(Record { id, data: data.clone(), role: STRING })
+        })?;
         let now = self.now();
-        let record = Record { key, session, role: STRING };
         let expiry = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
         lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
@@ -104,11 +107,11 @@ impl<H: Host> Keyspace<H> {
             if !condition.holds(&entry) {
                 return Ok(false);
             }
-            let is_written = self.replace(key, &entry, value, expiry, condition).await?;
-            if is_written || condition == Condition::IfAbsent {
-                return Ok(is_written);
+            match self.replace(key, &entry, value, expiry, condition).await? {
+                Attempt::Written => return Ok(true),
+                Attempt::Conflict if condition == Condition::IfAbsent => return Ok(false),
+                Attempt::Conflict => restarts.pause().await?,
             }
-            restarts.pause().await?;
         }
     }
 
@@ -131,7 +134,9 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            if !is_written || self.replace(key, &entry, value, expiry, condition).await? {
+            if !is_written
+                || self.replace(key, &entry, value, expiry, condition).await? == Attempt::Written
+            {
                 return Ok(SetOutcome { is_written, previous });
             }
             restarts.pause().await?;
@@ -148,7 +153,9 @@ impl<H: Host> Keyspace<H> {
         loop {
             let entry = self.entry_to_change(key).await?;
             let Some(value) = entry.string()? else { return Ok(None) };
-            if expiry == Expiry::Keep || self.write_expiry(key, &entry, expiry).await? {
+            if expiry == Expiry::Keep
+                || self.write_expiry(key, &entry, expiry).await? == Attempt::Written
+            {
                 return Ok(Some(value.to_vec()));
             }
             restarts.pause().await?;
@@ -199,7 +206,10 @@ impl<H: Host> Keyspace<H> {
             }
             let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
             let is_unchanged = value.is_empty() && entry.exists();
-            if is_unchanged || self.replace(key, &entry, &whole, Expiry::Keep, condition).await? {
+            if is_unchanged
+                || self.replace(key, &entry, &whole, Expiry::Keep, condition).await?
+                    == Attempt::Written
+            {
                 return Ok(whole.len());
             }
             restarts.pause().await?;
@@ -213,7 +223,7 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Writes a string in place of `entry`; false if another command has come between.
+    /// Writes a string in place of `entry`.
     async fn replace(
         &self,
         key: Key<'_>,
@@ -221,14 +231,15 @@ impl<H: Host> Keyspace<H> {
         value: &[u8],
         expiry: Expiry,
         condition: Condition,
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         self.check_bytes(value.len())?;
         let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if entry.is_write_blocked {
-            return Ok(true);
+            return Ok(Attempt::Written);
         }
         if expiry <= entry.now {
-            return Box::pin(self.remove(key, entry)).await.map(|()| true);
+            Box::pin(self.remove(key, entry)).await?;
+            return Ok(Attempt::Written);
         }
         let expiry = self.expiry_to_store(key, entry, expiry);
         // All writers keep the newest record, so that two of them never end each other's. Only an
@@ -239,30 +250,34 @@ impl<H: Host> Keyspace<H> {
             Some(record) => {
                 let mut edits = string_edits(record, value, expiry, entry.now);
                 edits.extend(Counters::of([record]).clear(&VALUE));
-                if !self.edit(record, edits).await? {
-                    return Ok(false);
+                if self.edit(record, edits).await? == Attempt::Conflict {
+                    return Ok(Attempt::Conflict);
                 }
             }
             None => {
                 let mut content = vec![Edit::SetRegister(VALUE, value.into())];
-                let predecessor = newest.map(|it| it.key.0.as_slice().into());
+                let predecessor = newest.map(|it| it.id.0.as_slice().into());
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new = NewRecord { key, role: STRING, expiry, content };
                 if condition == Condition::IfAbsent {
-                    let creation = Box::pin(self.create_sole(new, entry)).await?;
-                    return Ok(creation != Creation::AlreadyExists);
+                    return match Box::pin(self.create_sole(new, entry)).await? {
+                        Creation::Done(..) => Ok(Attempt::Written),
+                        Creation::AlreadyExists => Ok(Attempt::Conflict),
+                    };
                 }
                 Box::pin(self.create(new)).await?;
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];
-        if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.session)) {
+        if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.data)) {
             // The latest string counts anyway, and an end waits long for a node that has crashed.
-            replaced.iter().for_each(|record| self.start_ending(record));
+            for record in replaced {
+                self.start_ending(record);
+            }
         } else {
-            self.end_all(replaced, EndReason::Forced).await?;
+            self.end_all(replaced, DISCARDED).await?;
         }
-        Ok(true)
+        Ok(Attempt::Written)
     }
 }
 

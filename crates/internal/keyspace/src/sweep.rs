@@ -5,15 +5,15 @@
 use std::collections::BTreeSet;
 
 use futures_util::StreamExt as _;
-use protocol::{ClockState, Node};
-use session::{EndReason, SKEW_MS_MAX, Session, SessionKey, Slot, Time};
+use session::{SKEW_MS_MAX, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
 use crate::limits::{
     EMPTY_REUSED_MS, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS, THOROUGH_SWEEP_EVERY,
 };
-use crate::reading::{Needs, slot_keys};
+use crate::reading::Needs;
 use crate::record::Record;
+use crate::sessions::{EXPIRED, RecordData};
 use crate::{Host, Key, Keyspace, Result, WeakKeyspace, record, upgrade};
 
 /// Sweeps until the keyspace is dropped or the node stops.
@@ -58,49 +58,44 @@ struct Due {
 
 impl<H: Host> Keyspace<H> {
     fn find_due(&self, slot: u16, is_thorough: bool, due: &mut Due) {
-        let keys = slot_keys(slot);
         let now = self.now();
-        self.host().read_own_copies(*keys.start(), |node| {
-            let is_first = is_first_owner(node, *keys.start());
+        self.read_local_slot(slot, |local| {
+            let is_first = local.is_first_owner();
             if !is_first && !is_thorough {
                 return;
             }
             // Rule wrong-clock (H3): a key that has expired by a wrong clock may be alive.
-            let is_clock_right = node.clock() == ClockState::Right;
+            let is_clock_right = local.is_clock_right();
             // A node whose clock is behind may just have extended the key.
             let grace_ms =
                 if is_first { SKEW_MS_MAX } else { 2 * SWEEP_INTERVAL.as_millis() as u64 };
-            for (key, session) in node.store().sessions_in(keys.clone()) {
-                if record::continues_deleted(session, node.store()) {
-                    due.deleted.extend(Record::new(key, session.clone()));
-                } else if is_clock_right && self.is_due(session, now.minus(grace_ms), is_thorough) {
-                    due.keys.extend(Key::of(session).map(|it| (it.database, it.name.to_vec())));
+            for (id, data) in local.iter() {
+                if local.continues_deleted(data) {
+                    due.deleted.extend(Record::new(id, data.clone()));
+                } else if is_clock_right && self.is_due(data, now.minus(grace_ms), is_thorough) {
+                    due.keys.extend(Key::of(data).map(|it| (it.database, it.name.to_vec())));
                 }
             }
         });
     }
 
     async fn clean(&self, key: Key<'_>) -> Result<()> {
-        let mut entry = self.purge(key, self.look_up(key, Needs::AnyRecord).await?.0).await?;
-        entry.empty.retain(|it| is_abandoned(&it.session, entry.now));
-        self.end_all(&entry.empty, EndReason::Expired).await?;
+        let mut entry = self.purge(key, self.look_up(key, Needs::AnyRecord).await?.entry).await?;
+        entry.empty.retain(|it| is_abandoned(&it.data, entry.now));
+        self.end_all(&entry.empty, EXPIRED).await?;
         Box::pin(self.prolong(key, &entry)).await
     }
 
     /// True for a record that has expired, that is empty for good, or that must be prolonged.
-    fn is_due(&self, session: &Session, now: Time, is_thorough: bool) -> bool {
-        let Some((role, _)) = record::identity(session) else { return false };
-        record::end_of(session, role) <= now
-            || (is_thorough && is_abandoned(session, now) && record::is_empty(session, role))
-            || upgrade::ends_early(session, role, now)
+    fn is_due(&self, data: &RecordData, now: Time, is_thorough: bool) -> bool {
+        let Some((role, _)) = record::identity(data) else { return false };
+        record::end_of(data, role) <= now
+            || (is_thorough && is_abandoned(data, now) && record::is_empty(data, role))
+            || upgrade::ends_early(data, role, now)
     }
 }
 
-fn is_first_owner(node: &Node, key: SessionKey) -> bool {
-    node.owners(key).first() == Some(&node.incarnation())
-}
-
 /// True if no addition can be on its way to the record, should it be empty.
-fn is_abandoned(session: &Session, now: Time) -> bool {
-    now.since(session.version.newest().time()) >= 2 * EMPTY_REUSED_MS
+fn is_abandoned(data: &RecordData, now: Time) -> bool {
+    now.since(data.version.newest().time()) >= 2 * EMPTY_REUSED_MS
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use protocol::{Ack, Commit, Lifecycle};
 use session::reserved::EXPIRES_AT;
-use session::{AttributeName, Edit, EndReason, SessionKey, Time, VersionVector};
+use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -19,7 +19,8 @@ use crate::limits::{
     LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
 };
 use crate::record::Role;
-use crate::writing::{Creation, NewRecord, ending};
+use crate::sessions::{DISCARDED, KeyHash, RecordId};
+use crate::writing::{Attempt, Creation, NewRecord, ending};
 use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// The right to run one script. Dropping it lets the next script run.
@@ -48,7 +49,7 @@ pub(crate) struct Queue<H: Host> {
 }
 
 struct Lease {
-    record: SessionKey,
+    record: RecordId,
     version: VersionVector,
     /// When its creation was confirmed.
     taken: Instant,
@@ -116,7 +117,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     fn queue_of(&self, key: Key<'_>) -> Arc<Mutex<Queue<H>>> {
-        let lease_name = format!("turn:{}", key.user().as_str());
+        let lease_name = format!("turn:{}", KeyHash::of(key).as_str());
         let mut queues = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get(&lease_name).and_then(Weak::upgrade) {
             return queue;
@@ -175,7 +176,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Nothing waits for the end: every write of the scripts has reached the owners before.
     fn end_lease(&self, lease: &Lease) {
-        self.host().commit_detached(ending(lease.record, lease.version.clone(), EndReason::Forced));
+        self.host().commit_detached(ending(lease.record, lease.version.clone(), DISCARDED));
     }
 }
 
@@ -199,7 +200,7 @@ impl<H: Host> Turn<H> {
             level: Ack::All,
         };
         // A node ends an expired lease before it takes the next one, so the edit fails then.
-        let is_kept = keys.commit_edits(renewal).await == Ok(true);
+        let is_kept = keys.commit_edits(renewal).await == Ok(Attempt::Written);
         if is_kept {
             lease.renewed = began;
             lease.expiry = expiry;
@@ -287,7 +288,7 @@ mod tests {
         let now = Instant::now();
         for (creation_ms, shared_ms) in [(1, 100), (50, 500), (200, 1_000)] {
             let lease = Lease {
-                record: SessionKey([0; SessionKey::BYTES]),
+                record: session::SessionKey([0; RecordId::BYTES]),
                 version: VersionVector::new(),
                 taken: now,
                 creation_time: Duration::from_millis(creation_ms),

@@ -5,10 +5,7 @@ use std::time::Duration;
 use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::reserved::SOLE;
-use session::{
-    AttributeName, Edit, EditError, EndReason, RECORD_LIFE_MS_MAX, SKEW_MS_MAX, SessionId,
-    SessionKey, Time, VersionVector,
-};
+use session::{AttributeName, Edit, EndReason, SKEW_MS_MAX, Time, VersionVector};
 use tokio::time::Instant;
 
 use crate::entry::Entry;
@@ -18,7 +15,8 @@ use crate::limits::{
 };
 use crate::reading::Needs;
 use crate::record::{Record, Role};
-use crate::{Host, Key, Keyspace, KeyspaceError, Kind, NewSession, Result, count};
+use crate::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
+use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, count};
 
 /// The pauses of a command that starts again because one of its records has ended.
 pub(crate) struct Restarts(Duration);
@@ -50,17 +48,22 @@ pub(crate) struct NewRecord<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Creation {
     /// The id and the version of the new record.
-    Done(SessionKey, VersionVector),
+    Done(RecordId, VersionVector),
     /// The record was to be the only one of its key, and another record was first.
     AlreadyExists,
 }
 
+/// How a write has ended that relies on an earlier read of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    Written,
+    /// Since that read, another command has ended the record, or created a key that must be absent.
+    Conflict,
+}
+
 impl NewRecord<'_> {
-    /// A key in the slot of its name.
-    fn random_key(&self) -> SessionKey {
-        let mut random = [0; _];
-        getrandom::fill(&mut random).expect("the system provides random bytes");
-        SessionId::from_random(random).with_prefix(self.key.user().key().prefix()).key()
+    fn random_id(&self) -> RecordId {
+        KeyHash::of(self.key).random_record_id()
     }
 }
 
@@ -73,7 +76,7 @@ impl<H: Host> Keyspace<H> {
     /// The state of a key for a write that creates it if necessary. If the key exists outside of
     /// this cluster, the records merge later.
     pub(crate) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
-        let (entry, _) = self.look_up(key, Needs::AnyRecord).await?;
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
         self.prepare_write(key, entry).await
     }
 
@@ -87,7 +90,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Ends the dead records of an entry, and announces its expiry.
     pub(crate) async fn purge(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
-        self.end_all(&std::mem::take(&mut entry.dead), EndReason::Expired).await?;
+        self.end_all(&std::mem::take(&mut entry.dead), EXPIRED).await?;
         if std::mem::take(&mut entry.has_expired) {
             count(&self.0.expired);
             self.announce("expired", key);
@@ -114,9 +117,9 @@ impl<H: Host> Keyspace<H> {
         mut new: NewRecord<'_>,
         entry: &Entry,
     ) -> Result<Creation> {
-        self.end_all(&entry.empty, EndReason::Expired).await?;
+        self.end_all(&entry.empty, EXPIRED).await?;
         new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
-        let first = new.random_key();
+        let first = new.random_id();
         match self.create_as(first, &new, FIRST_ATTEMPT).await {
             // It may have been forwarded to an owner that has crashed.
             Err(KeyspaceError::Unavailable) => Box::pin(self.create_sole_again(&new, first)).await,
@@ -124,24 +127,24 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// The second attempt. It is also refused if the attempt with the key `first` has taken effect.
-    async fn create_sole_again(&self, new: &NewRecord<'_>, first: SessionKey) -> Result<Creation> {
+    /// The second attempt. It is also refused if the attempt with the id `first` has taken effect.
+    async fn create_sole_again(&self, new: &NewRecord<'_>, first: RecordId) -> Result<Creation> {
         let until = Instant::now() + COMMIT_TIMEOUT;
         while Instant::now() < until {
             let creation = self.create_within(new, COMMIT_TIMEOUT).await?;
             if creation != Creation::AlreadyExists {
                 return Ok(creation);
             }
-            let (entry, _) = self.look_up(new.key, Needs::AnyRecord).await?;
+            let entry = self.look_up(new.key, Needs::AnyRecord).await?.entry;
             if entry.exists() {
-                let own = entry.live.iter().find(|record| record.key == first);
+                let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
                 if self.0.settings.ack_required {
                     // The first attempt may have failed for lack of acknowledgements.
                     // Rule required-acks (C2).
                     self.edit(own, Vec::new()).await?;
                 }
-                return Ok(Creation::Done(first, own.session.version.clone()));
+                return Ok(Creation::Done(first, own.data.version.clone()));
             }
             // The crashed owner may have sent the record that is in the way to only some of the
             // others. They compare their copies once it is suspected.
@@ -156,13 +159,13 @@ impl<H: Host> Keyspace<H> {
         new: &NewRecord<'_>,
         timeout: Duration,
     ) -> Result<Creation> {
-        self.create_as(new.random_key(), new, timeout).await
+        self.create_as(new.random_id(), new, timeout).await
     }
 
-    /// The same with this key for the record.
+    /// The same with this id for the record.
     async fn create_as(
         &self,
-        key: SessionKey,
+        id: RecordId,
         new: &NewRecord<'_>,
         timeout: Duration,
     ) -> Result<Creation> {
@@ -172,109 +175,95 @@ impl<H: Host> Keyspace<H> {
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
         check_size(&edits)?;
-        let session =
-            NewSession { key, user: new.key.user(), life_ms: RECORD_LIFE_MS_MAX, edits: &edits };
-        let outcome = Box::pin(self.host().create_session(session, timeout)).await;
-        if outcome == CommitOutcome::TooManySessions {
-            return Ok(Creation::AlreadyExists);
-        }
-        if outcome == CommitOutcome::Unknown && adds(&edits) {
-            return Err(KeyspaceError::Uncertain);
-        }
-        // If it is gone, another command has seen and ended it already.
-        Ok(Creation::Done(key, self.written(outcome)?.unwrap_or_default()))
+        self.commit_creation(new.key, id, &edits, timeout).await
     }
 
-    /// Edits a record; false if it has ended. The edits may be repeated, unless one adds.
-    pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<bool> {
+    /// Edits a record. The edits may be repeated, unless one adds.
+    pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<Attempt> {
         self.commit_edits(editing(record, edits)).await
     }
 
     /// The same for a commit from [`editing`].
-    pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<bool> {
+    pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
         check_size(&commit.edits)?;
         if adds(&commit.edits) {
             let outcome = Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await;
             if outcome == CommitOutcome::Unknown {
                 return Err(KeyspaceError::Uncertain);
             }
-            return Ok(self.written(outcome)?.is_some());
+            return self.attempt_of(&outcome);
         }
         let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
-        let version = match self.written(outcome) {
+        match self.attempt_of(&outcome) {
             Err(KeyspaceError::Unavailable) => {
-                self.written(Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await)
+                self.attempt_of(&Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await)
             }
-            written => written,
-        };
-        Ok(version?.is_some())
+            attempt => attempt,
+        }
     }
 
     /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
-    /// expiry of the key. False if the record has ended.
+    /// expiry of the key.
     pub(crate) async fn add(
         &self,
         (key, kind): (Key<'_>, Kind),
         entry: &Entry,
         record: Option<&Record>,
         mut content: Vec<Edit>,
-    ) -> Result<bool> {
+    ) -> Result<Attempt> {
         let expiry = self.expiry_to_keep(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
             let new = NewRecord { key, role: Role::Data(kind), expiry, content };
-            return self.create(new).await.map(|()| true);
+            self.create(new).await?;
+            return Ok(Attempt::Written);
         };
         if record.expiry() != expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).
         let limits = self.0.settings.session_limits.for_records();
-        if let Some(edit) = record.session.begin_overflow(&limits) {
+        if let Some(edit) = record.data.begin_overflow(&limits) {
             content.insert(0, edit);
         }
         self.edit(record, content).await
     }
 
-    /// Ends a record; false if the reason is `Rotated` and it has ended before.
+    /// Ends a record. Only a renaming conflicts with an earlier end.
     pub(crate) async fn end(
         &self,
-        key: SessionKey,
+        id: RecordId,
         context: VersionVector,
         reason: EndReason,
-    ) -> Result<bool> {
-        let commit = ending(key, context, reason);
-        let version = match self.written(self.host().commit(commit.clone(), COMMIT_TIMEOUT).await) {
-            // It may have been forwarded to an owner that has crashed. A repeated rotation would
+    ) -> Result<Attempt> {
+        let commit = ending(id, context, reason);
+        match self.attempt_of(&self.host().commit(commit.clone(), COMMIT_TIMEOUT).await) {
+            // It may have been forwarded to an owner that has crashed. A repeated renaming would
             // take the first one for that of another command.
-            Err(KeyspaceError::Unavailable) if reason != EndReason::Rotated => {
-                self.written(self.host().commit(commit, COMMIT_TIMEOUT).await)
+            Err(KeyspaceError::Unavailable) if reason != RENAMED => {
+                self.attempt_of(&self.host().commit(commit, COMMIT_TIMEOUT).await)
             }
-            written => written,
-        };
-        Ok(version?.is_some())
+            attempt => attempt,
+        }
     }
 
     /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
     pub(crate) fn start_ending(&self, record: &Record) {
-        let context = record.session.version.clone();
-        self.host().commit_detached(ending(record.key, context, EndReason::Forced));
+        let context = record.data.version.clone();
+        self.host().commit_detached(ending(record.id, context, DISCARDED));
     }
 
     /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
     /// record that another node creates at this moment stays.
     // Rule unrestored-is-not-absent (J7).
     pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
-        let commit = Commit {
-            lifecycle: Lifecycle::EndAll(now.minus(2 * SKEW_MS_MAX)),
-            ..ending(key.user().key(), VersionVector::new(), EndReason::Forced)
-        };
-        self.written(Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await).map(drop)
+        let commit = KeyHash::of(key).ending_all(now.minus(2 * SKEW_MS_MAX));
+        self.attempt_of(&Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await).map(drop)
     }
 
     /// Ends records, in this order.
     pub(crate) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
         for record in records {
-            Box::pin(self.end(record.key, record.session.version.clone(), reason)).await?;
+            Box::pin(self.end(record.id, record.data.version.clone(), reason)).await?;
         }
         Ok(())
     }
@@ -296,39 +285,25 @@ impl<H: Host> Keyspace<H> {
         }
         Ok(())
     }
-
-    /// The version after a commit; `None` if the record has ended.
-    fn written(&self, outcome: CommitOutcome) -> Result<Option<VersionVector>> {
-        match outcome {
-            CommitOutcome::Done(receipt) => {
-                if !receipt.report.is_reached() {
-                    count(&self.0.writes_missing_an_owner);
-                }
-                Ok(Some(receipt.version))
-            }
-            CommitOutcome::Gone => Ok(None),
-            CommitOutcome::Full => Err(KeyspaceError::Full),
-            CommitOutcome::Refused(error) => Err(refusal(&error)),
-            CommitOutcome::Unavailable(_)
-            | CommitOutcome::Unknown
-            | CommitOutcome::TooManySessions
-            | CommitOutcome::Sessions(_)
-            | CommitOutcome::Count(_) => Err(KeyspaceError::Unavailable),
-        }
-    }
 }
 
 pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
-    let context = record.session.version.clone();
-    Commit { key: record.key, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
+    let context = record.data.version.clone();
+    Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
-pub(crate) const fn ending(key: SessionKey, context: VersionVector, reason: EndReason) -> Commit {
-    Commit { key, lifecycle: Lifecycle::End(reason), context, edits: Vec::new(), level: Ack::All }
+pub(crate) const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
+    Commit {
+        key: id,
+        lifecycle: Lifecycle::End(reason),
+        context,
+        edits: Vec::new(),
+        level: Ack::All,
+    }
 }
 
 /// True if these edits would count twice if they were repeated.
-fn adds(edits: &[Edit]) -> bool {
+pub(crate) fn adds(edits: &[Edit]) -> bool {
     edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
 }
 
@@ -342,19 +317,6 @@ fn check_size(edits: &[Edit]) -> Result<()> {
     Err(KeyspaceError::TooLarge(format!(
         "the value is too large: one write has at most {EDIT_BYTES_MAX} bytes"
     )))
-}
-
-fn refusal(error: &EditError) -> KeyspaceError {
-    match error {
-        EditError::TooLarge { bytes, max } => KeyspaceError::TooLarge(format!(
-            "the value is too large for a session: the key would take {bytes} bytes, and the limit is {max}"
-        )),
-        EditError::TooManyAttributes { max } => KeyspaceError::TooLarge(format!(
-            "the hash has too many fields for a session: the limit is about {max}"
-        )),
-        EditError::Overflow(_) => KeyspaceError::Overflow,
-        EditError::Kind { .. } | EditError::Changed(_) => KeyspaceError::WrongType,
-    }
 }
 
 #[cfg(test)]
@@ -371,11 +333,11 @@ mod tests {
             expiry: Time(u64::MAX),
             content: vec![Edit::SetRegister(AttributeName::from_static(SOLE), "".into())],
         };
-        let lost = new.random_key();
+        let lost = new.random_id();
         let winner = keys.create_sole_again(&new, lost).await.unwrap();
-        let Creation::Done(winner_key, _) = winner else { panic!("the lock is free") };
-        assert_ne!(winner_key, lost);
+        let Creation::Done(winner_id, _) = winner else { panic!("the lock is free") };
+        assert_ne!(winner_id, lost);
         assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
-        assert_eq!(keys.create_sole_again(&new, winner_key).await, Ok(winner));
+        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner));
     }
 }

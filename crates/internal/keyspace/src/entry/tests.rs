@@ -3,13 +3,14 @@
 use session::reserved::EXPIRES_AT;
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, DeltaBody, Edit, HybridTime, Incarnation, Session, SessionHeader,
-    SessionKey, SessionLimits, Timestamp,
+    SessionKey, SessionLimits, Timestamp, UserName,
 };
 
 use super::*;
 use crate::Key;
 use crate::limits::{EXPIRY_FOLLOWS_MS, FINAL_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
 use crate::record::{MEMBERS, read_field, write_field};
+use crate::sessions::KeyHash;
 
 const KEY: Key<'_> = Key { database: 3, name: b"session:1" };
 
@@ -18,10 +19,10 @@ fn stamp(ms: u64) -> Timestamp {
 }
 
 fn written(mut record: Record, ms: u64, edits: &[Edit]) -> Record {
-    let (session, limits) = (&record.session, SessionLimits::default());
-    let delta = session.make_delta(record.key, edits, &session.version, stamp(ms), &limits);
+    let (session, limits) = (&record.data, SessionLimits::default());
+    let delta = session.make_delta(record.id, edits, &session.version, stamp(ms), &limits);
     let DeltaBody::Fragment(change) = delta.unwrap().unwrap().body else { unreachable!() };
-    record.session.merge_unchecked(&change);
+    record.data.merge_unchecked(&change);
     record
 }
 
@@ -30,11 +31,11 @@ fn record(role: Role, created_ms: u64, expiry: Time, content: &[Edit]) -> Record
         created: stamp(created_ms),
         hard_deadline: Time(created_ms + ABSOLUTE_TIMEOUT_MS_MAX),
         idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
-        user: Some(KEY.user()),
+        user: UserName::new(KeyHash::of(KEY).as_str()).ok(),
     };
-    let key = SessionKey(u128::from(created_ms).to_be_bytes());
+    let id = SessionKey(u128::from(created_ms).to_be_bytes());
     let edits = [&KEY.first_edits(role, expiry), content].concat();
-    written(Record { key, session: Session::new(header), role }, created_ms + 1, &edits)
+    written(Record { id, data: Session::new(header), role }, created_ms + 1, &edits)
 }
 
 fn string(created_ms: u64, expiry: Time, value: &str) -> Record {
@@ -52,9 +53,9 @@ fn at(ms: u64, records: &[&Record]) -> Entry {
 #[test]
 fn a_record_names_its_key() {
     let record = string(10, NEVER, "a");
-    let key = Key::of(&record.session).unwrap();
+    let key = Key::of(&record.data).unwrap();
     assert_eq!((key.database, key.name), (KEY.database, KEY.name));
-    assert_ne!(KEY.user(), Key { database: 4, ..KEY }.user());
+    assert_ne!(KeyHash::of(KEY), KeyHash::of(Key { database: 4, ..KEY }));
     assert!(!format!("{KEY:?} {record:?}").contains("session:1"));
 }
 
@@ -115,7 +116,7 @@ fn bound_final_ms() {
     assert!(entry.is_write_blocked && !entry.exists());
     let entry = at(20 + FINAL_MS, &[&marker, &slow]);
     assert!(!entry.is_write_blocked && !entry.exists() && !entry.has_expired);
-    assert_eq!(entry.dead.iter().map(|it| it.key).collect::<Vec<_>>(), [slow.key, marker.key]);
+    assert_eq!(entry.dead.iter().map(|it| it.id).collect::<Vec<_>>(), [slow.id, marker.id]);
     assert!(at(30 + FINAL_MS, &[&marker, &string(21 + FINAL_MS, NEVER, "b")]).exists());
 }
 
@@ -126,7 +127,7 @@ fn bound_expiry_follows_ms() {
         let edit = record.write_expiry(Time(expiry), Time(now_ms)).unwrap();
         let record = written(record, now_ms, &[edit]);
         assert_eq!(record.expiry(), Time(expiry));
-        let latest = record.session.attributes.register(EXPIRES_AT).unwrap().first_chunk().unwrap();
+        let latest = record.data.attributes.register(EXPIRES_AT).unwrap().first_chunk().unwrap();
         (u64::from_be_bytes(*latest), record)
     };
     let (latest, record) = expire(string(0, NEVER, "a"), EXPIRY_FOLLOWS_MS - 1, 900_000);

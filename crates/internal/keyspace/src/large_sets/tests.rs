@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use protocol::codec;
+use protocol::{Store, codec};
 use session::Delta;
 
 use super::*;
@@ -77,7 +77,7 @@ async fn run(keys: &Keyspace, command: &str, number: u32) {
 /// Sends a peer what it lacks, and returns the bytes that it allocates to decode and merge that.
 fn replicate(own: &Store, peer: &mut Store, key: Key<'_>, now: Time) -> u64 {
     let mut allocated = 0;
-    for (record, session) in own.sessions_in(key.user().key().prefix_range()) {
+    for (record, session) in own.sessions_in(KeyHash::of(key).record_ids()) {
         let base = peer.version(record);
         if base != session.version {
             let mut sent = Vec::new();
@@ -206,7 +206,7 @@ async fn only_the_summaries_of_sets_in_use_stay() {
     sets.forget_unused();
     run(&keys, "SISMEMBER", 0).await;
     sets.forget_unused();
-    assert!(sets.lock().keys().eq([&SET.user().key()]));
+    assert!(sets.lock().keys().eq([&KeyHash::of(SET)]));
 }
 
 #[tokio::test]

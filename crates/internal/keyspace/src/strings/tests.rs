@@ -48,7 +48,7 @@ async fn a_string_that_is_set_after_its_deletion_has_no_predecessor() {
     let keys = old_string().await;
     let predecessors = async || {
         let live = keys.entry(KEY).await.unwrap().live;
-        live.iter().map(|it| record::predecessor(&it.session).is_some()).collect::<Vec<_>>()
+        live.iter().map(|it| record::predecessor(&it.data).is_some()).collect::<Vec<_>>()
     };
     set(&keys).await;
     assert_eq!(predecessors().await, [true]);

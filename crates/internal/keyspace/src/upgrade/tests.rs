@@ -44,8 +44,8 @@ async fn bound_moved_before_ms() {
 
     let string = keys.entry(key("string")).await.unwrap().live.remove(0);
     let due = string.created().plus(LIFE_MS - MOVED_BEFORE_MS);
-    assert!(!ends_early(&string.session, string.role, due));
-    assert!(ends_early(&string.session, string.role, due.plus(1)));
+    assert!(!ends_early(&string.data, string.role, due));
+    assert!(ends_early(&string.data, string.role, due.plus(1)));
 
     node.advance_clock(25 * DAY);
     node.until_swept(|node| {
