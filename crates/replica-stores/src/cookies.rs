@@ -137,9 +137,9 @@ impl SessionCookies {
     ) {
         let was_sent = self.sent.is_some() || self.replaced_header.is_some();
         let mut headers = headers.peekable();
-        let reads_other = observed.has_looked_up && !observed.has_created && !was_sent;
+        let reads_other = observed.has_looked_up && observed.created.is_none() && !was_sent;
         let sets_other =
-            observed.has_created && headers.peek().is_some() && !self.are_among(headers);
+            observed.created.is_some() && headers.peek().is_some() && !self.are_among(headers);
         if reads_other || sets_other {
             store.warn_about_cookie_name(self.name);
         }

@@ -40,6 +40,7 @@ mod cookies;
 mod late_logout;
 mod marks;
 mod request;
+mod route;
 mod store;
 #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
 mod tower;

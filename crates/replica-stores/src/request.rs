@@ -37,8 +37,8 @@ pub(crate) struct Observed {
     pub(crate) changes_id: bool,
     /// True if the request has created or saved a session.
     pub(crate) has_written: bool,
-    /// True if the request has created a session.
-    pub(crate) has_created: bool,
+    /// The session that the request has created last.
+    pub(crate) created: Option<SessionId>,
     /// The user of the loaded session.
     pub(crate) loaded_user: Option<String>,
     /// The user of the record that the request has stored last.

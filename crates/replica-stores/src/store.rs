@@ -189,7 +189,7 @@ impl ReplicaStore {
         changes::mark_as_loaded(data, &id, &mut self.history.lock());
         observe(|request| {
             request.has_written = true;
-            request.has_created = true;
+            request.created = Some(id.clone());
             request.changes_id |= user.is_some();
             request.signed_in = session.handle().filter(|_| user.is_some());
             let is_new = user != request.loaded_user && user != request.saved_user;

@@ -5,6 +5,7 @@ mod adapter;
 #[doc(hidden)]
 pub mod keyspace;
 mod refresh_tokens;
+mod route;
 mod sessions;
 mod users;
 

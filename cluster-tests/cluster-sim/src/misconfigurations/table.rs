@@ -111,6 +111,7 @@ pub(super) const MISCONFIGURATIONS: &[Misconfiguration] = &[
     Misconfiguration::Deploy(&[("session.cookie.name", "'sid'")], Asks::OtherCookies),
     deploy(&[("session.cookie.token_name", "'version'")]),
     deploy(&[("session.cookie.former_name", "'sid'")]),
+    deploy(&[("session.cookie.route_name", "'route'")]),
     deploy(&[("session.cookie.domain", "'example.com'")]),
     deploy(&[("session.cookie.path", "'/shop'")]),
     // The names gain the prefix `__Host-`, which is there to shut other cookies out.

@@ -10,6 +10,7 @@ use actix_web::http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SE
 use super::{Ending, ending_of};
 use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request};
+use crate::route::SentRoutes;
 use crate::{ReplicaStore, caching};
 
 /// See [`ReplicaStore::middleware`].
@@ -37,6 +38,7 @@ impl ReplicaStore {
     ///   [`with_strict_logins`](Self::with_strict_logins).
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
+    /// - With `session.cookie.route_name`, a cookie tells the load balancer where the session is.
     #[must_use]
     pub fn middleware(&self) -> StoreMiddleware {
         StoreMiddleware { store: self.clone(), cookie_name: DEFAULT_NAME }
@@ -90,6 +92,8 @@ where
         let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
         let mut cookies =
             SessionCookies::new(&self.settings.store, self.settings.cookie_name, sender, headers);
+        let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
+        let routes = SentRoutes::of(&self.settings.store, self.settings.cookie_name, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }
@@ -126,6 +130,14 @@ where
                 && cookies.are_among(headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes))
             {
                 headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            }
+            if let Some(routes) = routes {
+                let cache_control = headers.get(CACHE_CONTROL).map(HeaderValue::as_bytes);
+                if let Some(cookie) = routes.correction(&guard.store, &observed, cache_control)
+                    && let Ok(value) = HeaderValue::try_from(cookie)
+                {
+                    headers.append(SET_COOKIE, value);
+                }
             }
             for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
                 headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));

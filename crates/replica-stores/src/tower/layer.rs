@@ -11,6 +11,7 @@ use tower::{Layer, Service};
 use super::{LibrarySession, session_of};
 use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request, observe};
+use crate::route::SentRoutes;
 use crate::{ReplicaStore, caching};
 
 /// The items of a `Service` that has the readiness, response and error of its field `inner: S`.
@@ -53,6 +54,7 @@ impl ReplicaStore {
     ///   [`with_strict_logins`](Self::with_strict_logins).
     /// - Caches show the pages of a session to nobody else, and not after the logout.
     /// - A session does not expire while a `POST`, `PUT`, `PATCH` or `DELETE` uses it.
+    /// - With `session.cookie.route_name`, a cookie tells the load balancer where the session is.
     ///
     /// It loads the session before the handler runs, so keep static files outside of it.
     ///
@@ -106,6 +108,8 @@ where
         let sender = Sender::of(|name| request.headers().get(name)?.to_str().ok());
         let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
         let mut cookies = SessionCookies::new(&self.store, self.cookie_name, sender, headers);
+        let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+        let routes = SentRoutes::of(&self.store, self.cookie_name, headers);
         if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
             request.headers_mut().insert(COOKIE, header);
         }
@@ -136,6 +140,14 @@ where
                 && cookies.are_among(headers.get_all(SET_COOKIE).iter().map(HeaderValue::as_bytes))
             {
                 headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            }
+            if let Some(routes) = routes {
+                let cache_control = headers.get(CACHE_CONTROL).map(HeaderValue::as_bytes);
+                if let Some(cookie) = routes.correction(&store, &observed, cache_control)
+                    && let Ok(value) = HeaderValue::try_from(cookie)
+                {
+                    headers.append(SET_COOKIE, value);
+                }
             }
             for (name, value) in caching::headers(&observed, |name| headers.contains_key(name)) {
                 headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));

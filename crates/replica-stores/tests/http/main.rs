@@ -13,6 +13,7 @@ mod lifetimes;
 mod logins;
 mod logouts;
 mod restores;
+mod routes;
 mod scripted;
 mod sequences;
 mod sites;

@@ -76,6 +76,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
         name: format!("{prefix}{name}"),
         token_name: format!("{prefix}{token_name}"),
         refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
+        route_name: None,
         domain,
         path,
         secure,
@@ -99,16 +100,56 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
             ..section.renamed(|name| format!("{HOST_PREFIX}{name}"))
         }));
     }
+    section.route_name = read_route_name(checker, &section);
     section
 }
 
+/// Under the name of another cookie, the route would replace that cookie and sign users out.
+fn read_route_name(checker: &mut Checker<'_>, section: &CookieSection) -> Option<String> {
+    checker.parse("session.cookie.route_name", |name| {
+        if section.has_cookie(name) {
+            return Err(Fault::must_be("a name that no other cookie has, such as \"route\""));
+        }
+        cookie_name(name)
+    })
+}
+
 impl CookieSection {
+    /// True if a present or former cookie with a secret has this name, apart from its prefix.
+    fn has_cookie(&self, name: &str) -> bool {
+        let names = [&self.name, &self.token_name, &self.refresh_token_name];
+        names.iter().any(|own| own.trim_start_matches(HOST_PREFIX) == name)
+            || self.former.as_ref().is_some_and(|former| former.has_cookie(name))
+    }
+
+    /// What follows the value in `Set-Cookie`: `; HttpOnly; …`.
+    pub(crate) fn attributes(&self, same_site: SameSite) -> String {
+        let same_site = match same_site {
+            SameSite::Lax => "Lax",
+            SameSite::Strict => "Strict",
+            SameSite::None => "None",
+        };
+        let mut attributes = format!("; HttpOnly; SameSite={same_site}");
+        if self.partitioned {
+            attributes += "; Partitioned";
+        }
+        if self.secure {
+            attributes += "; Secure";
+        }
+        attributes += &format!("; Path={}", self.path);
+        if let Some(domain) = &self.domain {
+            attributes += &format!("; Domain={domain}");
+        }
+        attributes
+    }
+
     /// These cookies, and the former ones, under other names.
     pub(crate) fn renamed(&self, rename: impl Fn(&str) -> String + Copy) -> Self {
         Self {
             name: rename(&self.name),
             token_name: rename(&self.token_name),
             refresh_token_name: rename(&self.refresh_token_name),
+            route_name: self.route_name.as_deref().map(rename),
             former: self.former.as_ref().map(|former| Box::new(former.renamed(rename))),
             ..self.clone()
         }

@@ -135,7 +135,7 @@ pub enum AtMax {
     Refuse,
 }
 
-/// `session.cookie`: attributes of the three cookies. They are always `HttpOnly`.
+/// `session.cookie`: attributes of the cookies. They are always `HttpOnly`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CookieSection {
@@ -145,6 +145,8 @@ pub struct CookieSection {
     pub token_name: String,
     /// Name of the cookie with the refresh token, with the same prefix.
     pub refresh_token_name: String,
+    /// Name of the cookie that tells a load balancer which node has the session. It has no prefix.
+    pub route_name: Option<String>,
     /// `Domain`; without it, only the host that set the cookie receives it.
     pub domain: Option<String>,
     /// `Path`.

@@ -102,15 +102,14 @@ pub(super) struct CookieWriter {
 
 impl CookieWriter {
     pub(super) fn new(section: &CookieSection) -> Self {
-        let (same_site, for_forms) = match section.same_site {
-            SameSite::Lax => ("Lax", "Lax"),
-            SameSite::Strict => ("Strict", "Lax"),
-            SameSite::None => ("None", "None"),
+        let for_forms = match section.same_site {
+            SameSite::Lax | SameSite::Strict => SameSite::Lax,
+            SameSite::None => SameSite::None,
         };
         Self {
             section: section.clone(),
-            attributes: attributes(section, same_site),
-            form_attributes: attributes(section, for_forms),
+            attributes: section.attributes(section.same_site),
+            form_attributes: section.attributes(for_forms),
         }
     }
 
@@ -133,26 +132,10 @@ impl CookieWriter {
     }
 }
 
-/// The configuration has checked the path and the domain, and the attributes that need `Secure`.
-fn attributes(section: &CookieSection, same_site: &str) -> String {
-    let mut attributes = format!("; HttpOnly; SameSite={same_site}");
-    if section.partitioned {
-        attributes += "; Partitioned";
-    }
-    if section.secure {
-        attributes += "; Secure";
-    }
-    attributes += &format!("; Path={}", section.path);
-    if let Some(domain) = &section.domain {
-        attributes += &format!("; Domain={domain}");
-    }
-    attributes
-}
-
 /// Returns a header value that logs do not show.
 pub(super) fn secret(text: String) -> HeaderValue {
     let mut value = HeaderValue::try_from(text)
-        .expect("names, paths and domains are checked, and values are base64url");
+        .expect("names, paths and domains are checked, and values are base64url or DNS labels");
     value.set_sensitive(true);
     value
 }

@@ -5,12 +5,13 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 
 use axum::extract::Request;
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, VARY};
+use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, VARY};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use protocol::{AckReport, UnavailableReason};
+use smallvec::SmallVec;
 use tokio::sync::OnceCell;
 
 use super::connection::UpgradedSession;
@@ -177,6 +178,9 @@ impl RequestSession {
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
         self.write_reply(&reply, response.headers_mut());
+        if let Some(name) = &self.0.settings.replica.cookie().route_name {
+            self.correct_route(name, opened, response.headers_mut());
+        }
         self.mark_as_personal(&reply, response.headers_mut());
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             response.extensions_mut().insert(UpgradedSession(opened.session().clone()));
@@ -298,6 +302,17 @@ impl RequestSession {
             && replica.shared.cookie_warnings.lock().insert(refusal.warning())
         {
             tracing::warn!("{}", refusal.warning());
+        }
+    }
+
+    /// Sets or deletes the route cookie `name`, if the request has a wrong one.
+    fn correct_route(&self, name: &str, opened: &ClientSession, headers: &mut HeaderMap) {
+        let Some(target) = opened.route_target() else { return };
+        let sent: SmallVec<[&[u8]; 1]> = self.0.cookies.values(name).collect();
+        let replica = &self.0.settings.replica;
+        if let Some(cookie) = replica.route_cookie(target.session, &sent, target.max_age) {
+            headers.append(SET_COOKIE, cookies::secret(cookie));
+            headers.insert(CACHE_CONTROL, NO_STORE);
         }
     }
 

@@ -27,6 +27,7 @@ mod persistence;
 mod refused_cookies;
 mod remember;
 mod replaced_ids;
+mod routes;
 mod same_origin;
 mod streams;
 mod support;

@@ -146,6 +146,12 @@ impl Node {
         self.cluster.placement.owners(key.slot()).collect()
     }
 
+    /// True if `peer` is another member, and not suspected.
+    #[must_use]
+    pub fn is_reachable(&self, peer: Incarnation) -> bool {
+        self.cluster.is_reachable(peer)
+    }
+
     /// True if `peer` may lack changes of the session, according to the outbox.
     #[must_use]
     pub fn may_lack(&self, peer: Incarnation, key: SessionKey) -> bool {

@@ -16,6 +16,7 @@ mod log;
 mod members;
 mod pause_recovery;
 mod profiles;
+mod route;
 mod serving;
 mod session_events;
 mod shard;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::AckReport;
-use session::SessionId;
+use session::{SessionId, SessionKey};
 
 use super::{Carrier, ClientSession, CookieKind};
 use crate::error::CommitError;
@@ -59,7 +59,31 @@ impl Reply {
     }
 }
 
+/// The session whose node the route cookie must name.
+pub(crate) struct RouteTarget {
+    /// `None` if the browser has no session.
+    pub(crate) session: Option<SessionKey>,
+    pub(crate) max_age: Option<Duration>,
+}
+
 impl ClientSession {
+    /// `None` if the client has no cookies, or may have a session that this request does not know.
+    pub(crate) fn route_target(&self) -> Option<RouteTarget> {
+        if self.client.carrier == Carrier::Header {
+            return None;
+        }
+        let repository = self.session.repository();
+        let working = self.session.working();
+        let is_uncertain = working.found.is_unavailable()
+            || working.is_just_replaced()
+            || self.client.spare_cookies(repository).is_guest(&working);
+        if is_uncertain && !working.done.has_signed_out {
+            return None;
+        }
+        let max_age = working.cookie_age(repository.now());
+        Some(RouteTarget { session: working.found.key(), max_age })
+    }
+
     /// `error` is that of the last commit.
     pub(super) fn reply(&self, error: Option<CommitError>) -> Reply {
         let repository = self.session.repository();
