@@ -42,6 +42,7 @@ pub(crate) use load_test::{LoadTest, Role};
 pub(crate) use mode_change::change_mode;
 pub(crate) use process_faults::restart_each;
 pub(crate) use recipes::recipe;
+pub use recipes::{Balancing, start_haproxy};
 pub use report::{ScenarioReport, print_table};
 pub use status_line::StatusLine;
 pub use upgrade::upgrade_from;
@@ -90,7 +91,7 @@ pub enum Scenario {
     HotSession,
     /// An attacker with the certificate of a member floods the nodes; others connect without one
     Hostile,
-    /// Events over TLS and rolling restarts behind configs/nginx.conf, round robin and sticky
+    /// Events over TLS, rolling restarts and a crash behind configs/nginx.conf, with and without routes
     Nginx,
     /// The same behind configs/haproxy.cfg
     Haproxy,

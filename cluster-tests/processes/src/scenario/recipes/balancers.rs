@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use super::behind::Behind;
-use super::{prepare, recipe};
+use super::{prepare, recipe, routes};
 use crate::addresses::NodeAddresses;
 use crate::client::Client;
-use crate::cluster::Nodes as _;
+use crate::cluster::{Nodes as _, node_name};
 use crate::ports::free_tcp_ports;
 use crate::process::Process;
 use crate::scenario::load_test::start_founders;
@@ -31,7 +31,7 @@ pub(in crate::scenario) struct Program {
     listen: (&'static str, &'static str),
     /// The starts of the lines that make it sticky, which are comments.
     sticky: &'static [&'static str],
-    /// A line that would hide a drain that is too short. The run without `sticky` omits it.
+    /// A line that would hide a drain that is too short. The round robin run omits it.
     safety_net: Option<&'static str>,
     /// The time between a stop and a start, such that the balancer tries the node while it starts.
     downtime: Duration,
@@ -53,15 +53,18 @@ pub(in crate::scenario) const HAPROXY: Program = Program {
     file: "haproxy.cfg",
     listen: ("bind :80", "bind"),
     sticky: &["cookie ", "dynamic-cookie-key "],
-    safety_net: Some("option redispatch"),
+    safety_net: Some("option redispatch 1"),
     downtime: Duration::ZERO,
     command: haproxy,
 };
 
+/// How a balancer chooses the node of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Balancing {
+pub enum Balancing {
     RoundRobin,
     Sticky,
+    /// The recipe as it is: by the cookie `route`, and round robin without one.
+    Routed,
 }
 
 /// Checks the promise P7.
@@ -70,6 +73,7 @@ pub(in crate::scenario) fn rolling_restarts(
     program: &Program,
 ) -> Result<ScenarioReport> {
     let mut report = rolling_restart(run, program, Balancing::RoundRobin)?;
+    report.merge(rolling_restart(run, program, Balancing::Routed)?);
     if !run.settings.options.quick {
         report.merge(rolling_restart(run, program, Balancing::Sticky)?);
         check_node_that_never_joins(run)?;
@@ -101,19 +105,26 @@ fn rolling_restart(
     for node in 0..2 * NODES {
         cluster.set_variables(node, [("REPLICA__APP__HTTP", backends[node % NODES].to_string())]);
         front.set(node, listen);
+        if balancing == Balancing::Routed {
+            let name = ("REPLICA__NODE__NAME", node_name(node % NODES));
+            let route = ("REPLICA__SESSION__COOKIE__ROUTE_NAME", "route".to_owned());
+            cluster.set_variables(node, [name, route]);
+        }
     }
     dns.publish(&cluster, &Vec::from_iter(0..NODES), Duration::ZERO)?;
     start_founders(&mut cluster, NODES)?;
+    cluster.wait_for_full_copies()?;
 
-    let file = cluster.path(program.file);
-    std::fs::write(&file, program.configuration(balancing, listen, backends)?)?;
-    let balancer = Process::start(&mut (program.command)(&file, &cluster.path(""))?)
-        .context("`cargo x recipes` installs the balancers")?;
-    wait_until("the balancer listens", || TcpStream::connect(listen).is_ok())
-        .with_context(|| balancer.errors())?;
+    let configuration = program.configuration(balancing, listen, backends)?;
+    let balancer = program.start(&configuration, listen, &cluster.path(""))?;
     check_balancing(listen, balancing)?;
+    let mut visitors = None;
+    if balancing == Balancing::Routed {
+        visitors = Some(routes::Visitors::sign_in(listen)?);
+    }
 
-    let mut report = run.under_load(&mut Behind { cluster, front }, None, |test| {
+    let mut nodes = Behind { cluster, front };
+    let mut report = run.under_load(&mut nodes, None, |test| {
         for node in 0..NODES {
             test.stop(node)?;
             run_for(program.downtime);
@@ -126,6 +137,11 @@ fn rolling_restart(
         test.note(format!("{balancing:?}: {} requests", test.requests()));
         test.wait_for_full_copies(Instant::now())
     })?;
+    if let Some(visitors) = visitors
+        && let Err(error) = visitors.check_with_crash(&mut nodes.cluster)
+    {
+        report.fail(format!("{error:#}"));
+    }
     if !report.has_passed() {
         report.fail(format!("the log of the balancer ({balancing:?}):\n{}", balancer.errors()));
     }
@@ -141,13 +157,37 @@ fn check_balancing(balancer: SocketAddr, balancing: Balancing) -> Result<()> {
     }
     let expected = match balancing {
         Balancing::RoundRobin => NODES,
-        Balancing::Sticky => 1,
+        Balancing::Sticky | Balancing::Routed => 1,
     };
     ensure!(names.len() == expected, "{balancing:?}, but one visitor was served by {names:?}");
     Ok(())
 }
 
+/// Runs `configs/haproxy.cfg` in front of three or more servers, which it calls `n1`, `n2` and so on.
+pub fn start_haproxy(
+    balancing: Balancing,
+    backends: &[SocketAddr],
+) -> Result<(Process, SocketAddr)> {
+    let listen = free_tcp_ports(1)?[0];
+    let mut configuration = HAPROXY.configuration(balancing, listen, &backends[..NODES])?;
+    for (node, http) in backends.iter().enumerate().skip(NODES) {
+        configuration += &format!("    server {} {http} check\n", node_name(node));
+    }
+    let folder = tempfile::tempdir()?;
+    Ok((HAPROXY.start(&configuration, listen, folder.path())?, listen))
+}
+
 impl Program {
+    fn start(&self, configuration: &str, listen: SocketAddr, folder: &Path) -> Result<Process> {
+        let file = folder.join(self.file);
+        std::fs::write(&file, configuration)?;
+        let balancer = Process::start(&mut (self.command)(&file, folder)?)
+            .context("`cargo x recipes` installs the balancers")?;
+        wait_until("the balancer listens", || TcpStream::connect(listen).is_ok())
+            .with_context(|| balancer.errors())?;
+        Ok(balancer)
+    }
+
     /// The recipe, with the addresses of this test.
     pub(super) fn configuration(
         &self,
@@ -164,6 +204,7 @@ impl Program {
             Balancing::RoundRobin => {
                 edits.extend(self.safety_net.map(|line| (line.to_owned(), String::new())));
             }
+            Balancing::Routed => {}
             Balancing::Sticky => {
                 edits.extend(self.sticky.iter().map(|&line| (format!("#{line}"), line.to_owned())));
             }

@@ -8,11 +8,13 @@ mod event_stream;
 mod helm;
 mod kubelet;
 mod kubernetes;
+mod routes;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
+pub use balancers::{Balancing, start_haproxy};
 pub(super) use balancers::{HAPROXY, NGINX, rolling_restarts};
 pub(super) use dashboard::dashboard;
 pub(super) use event_stream::check_event_stream;
