@@ -50,6 +50,7 @@ impl<H: Host> Keyspace<H> {
     /// expire with its turns.
     #[must_use]
     pub fn begin_script(&self, turns: Turns<H>) -> Batch<H> {
+        self.forget_expected_expiries();
         let provisional = Provisional::for_script(turns.end(self.host().cluster_time()));
         self.begin(turns, TurnPolicy::Held, provisional)
     }

@@ -6,7 +6,7 @@ use session::Edit;
 
 use crate::entry::Entry;
 use crate::limits::{PART_BYTES, SET_BYTES_MAX};
-use crate::record::{self, MEMBERS, Record, Role};
+use crate::record::{self, MEMBERS, NEVER, Record, Role};
 use crate::writing::{Attempt, NewRecord};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
@@ -85,6 +85,7 @@ impl<H: Host> Keyspace<H> {
             }
         }
         if entry.exists() && entry.unread_bytes == 0 && entry.elements().all(is_removed) {
+            self.expect_expiry(key, NEVER);
             self.announce("del", key);
         }
         Ok(())

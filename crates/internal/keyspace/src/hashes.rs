@@ -8,7 +8,7 @@ use crate::claims::WithoutTurn;
 use crate::counters::Counters;
 use crate::entry::Entry;
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
-use crate::record::{field_register, read_field, write_field};
+use crate::record::{NEVER, field_register, read_field, write_field};
 use crate::writing::{Attempt, Restarts};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
@@ -144,6 +144,7 @@ impl<H: Host> Keyspace<H> {
             self.remove_fields(&entry, &removed).await?;
             let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
             if entry.exists() && !has_field {
+                self.expect_expiry(key, NEVER);
                 self.announce("del", key);
             }
             return Ok(removed.len());

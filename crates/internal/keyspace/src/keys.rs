@@ -144,6 +144,7 @@ impl<H: Host> Keyspace<H> {
             let newest = &source.live[0];
             if self.end(newest.id, newest.data.version.clone(), RENAMED).await? == Attempt::Written
             {
+                self.expect_expiry(key, NEVER);
                 self.block_writes(key, &source).await?;
                 self.end_all(&source.live[1..], DISCARDED).await?;
                 self.end_all(&replaced.live, DISCARDED).await?;
@@ -196,6 +197,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        self.expect_expiry(key, NEVER);
         // A write that finds the records gone must find the marker.
         let marker = self.block_writes(key, entry).await?;
         self.end_all(&entry.live, DELETED).await?;

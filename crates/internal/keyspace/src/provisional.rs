@@ -7,6 +7,9 @@
 //! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
 //! expire with its turns, so after a crash the next script finds none of them. At its end, the
 //! script removes the provisional expiries that are left.
+//!
+//! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
+//! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
 
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
@@ -34,6 +37,8 @@ pub(crate) struct Provisional {
     /// An entry counts only while its key has exactly this expiry. So the entry does no harm if its
     /// write has failed, or if another command has set an expiry since.
     given: BTreeMap<Name, GivenExpiry>,
+    /// The expiries that the batch has last read or tried to write, unless it has removed the key.
+    expected: BTreeMap<Name, Time>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,9 +66,36 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// The expiry of a key as commands see it.
+    /// Call it when a script or `FLUSHDB` within a transaction may remove any key.
+    pub fn forget_expected_expiries(&self) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.expected.clear();
+        }
+    }
+
+    /// Notes the expiry with which a later command of the batch creates the key, should it be absent.
+    pub(crate) fn expect_expiry(&self, key: Key<'_>, time: Time) {
+        let Some(mut provisional) = self.provisional() else { return };
+        if time == NEVER {
+            provisional.expected.remove(&name_of(key));
+        } else {
+            provisional.expected.insert(name_of(key), time);
+        }
+    }
+
+    /// The same for a key that a command has read.
+    pub(crate) fn expect_expiry_of(&self, key: Key<'_>, entry: &Entry) {
+        if self.1.provisional.is_some() && entry.exists() {
+            self.expect_expiry(key, self.expiry_of(key, entry));
+        }
+    }
+
+    /// The expiry of a key as commands see it. An absent key has the expected one.
     pub(crate) fn expiry_of(&self, key: Key<'_>, entry: &Entry) -> Time {
         let Some(provisional) = self.provisional() else { return entry.expiry() };
+        if !entry.exists() {
+            return provisional.expected.get(&name_of(key)).copied().unwrap_or(NEVER);
+        }
         match provisional.given.get(&name_of(key)) {
             Some(given) if given.time == entry.expiry() => NEVER,
             Some(_) | None => entry.expiry(),
@@ -72,6 +104,7 @@ impl<H: Host> Keyspace<H> {
 
     /// What a write stores that is to leave the key with the expiry `wanted`.
     pub(crate) fn expiry_to_store(&self, key: Key<'_>, entry: &Entry, wanted: Time) -> Time {
+        self.expect_expiry(key, wanted);
         let Some(mut provisional) = self.provisional() else { return wanted };
         let name = name_of(key);
         let given = provisional.given.get(&name).map(|given| given.time);
@@ -99,7 +132,10 @@ impl<H: Host> Keyspace<H> {
 
     /// What a write of fields or members stores. It leaves the expiry as it is.
     pub(crate) fn expiry_to_keep(&self, key: Key<'_>, entry: &Entry) -> Time {
-        if entry.exists() { entry.expiry() } else { self.expiry_to_store(key, entry, NEVER) }
+        if entry.exists() {
+            return entry.expiry();
+        }
+        self.expiry_to_store(key, entry, self.expiry_of(key, entry))
     }
 
     /// Saves the read at the end of a script, for a key that has a real expiry by now.

@@ -134,7 +134,9 @@ impl<H: Host> Keyspace<H> {
         };
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.meets(needs);
-        Ok(Lookup { entry: Entry::new(found.records, self.now()), is_certain })
+        let entry = Entry::new(found.records, self.now());
+        self.expect_expiry_of(key, &entry);
+        Ok(Lookup { entry, is_certain })
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,

@@ -101,6 +101,10 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
+        // Before the read, which may fail too.
+        if condition != Condition::IfPresent && expiry != Expiry::Keep {
+            self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
+        }
         let mut restarts = Restarts::new();
         loop {
             let entry = self.entry_for(key, condition).await?;

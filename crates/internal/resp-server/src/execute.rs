@@ -193,7 +193,10 @@ pub(crate) async fn run_for_keyspace(
             Reply::count(count)
         }
         // Its reply decides nothing, so its deletions take no turns.
-        KeyspaceCommand::Clear => clear(&shared.keyspace, database).await?,
+        KeyspaceCommand::Clear => {
+            keys.forget_expected_expiries();
+            clear(&shared.keyspace, database).await?
+        }
         KeyspaceCommand::Script(script) => scripts::run(shared, keys, database, *script).await?,
         KeyspaceCommand::ScriptLoad(text) => Box::pin(scripts::load(shared, text)).await?,
         KeyspaceCommand::ScriptExists(digests) => {

@@ -51,6 +51,8 @@ struct KeyUse {
 /// `None` if it only gets an error.
 pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     let uses = uses_of(database, commands);
+    // The first write may fail, and the next one needs its expiry.
+    let has_repeated_write = uses.values().any(|it| it.is_written && it.commands > 1);
     let mut turns = Vec::new();
     let mut other_written = Vec::new();
     let mut expiries = Vec::new();
@@ -66,7 +68,7 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
             other_written.push(name);
         }
     }
-    if turns.is_empty() && expiries.is_empty() {
+    if turns.is_empty() && expiries.is_empty() && !has_repeated_write {
         return Vec::new();
     }
     // While the transaction has turns, none of its commands may wait for a further one.

@@ -186,6 +186,61 @@ async fn a_transaction_creates_a_key_with_the_expiry_that_follows() {
     assert_eq!(life_ms(&keys, KEY).await, None);
 }
 
+/// django-redis adds only to a counter that exists, and gives it no expiry.
+#[tokio::test]
+async fn a_counter_that_ends_during_a_script_does_not_return_without_its_expiry() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    keys.set(KEY, b"4", Expiry::InMs(10), Condition::Always).await.unwrap();
+    let batch = script(&keys).await;
+    assert!(batch.keys().kind(KEY).await.unwrap().is_some());
+    host.advance_clock(Duration::from_millis(10));
+    // Any write of another client purges the expired key, and so does the sweep.
+    assert_eq!(keys.expire(KEY, HOUR, ExpireIf::default()).await, Ok(false));
+    batch.keys().add_integer(KEY, None, 1).await.unwrap();
+    batch.finish().await.unwrap();
+    assert_eq!(keys.ttl(KEY).await, Ok(Ttl::Absent));
+}
+
+#[tokio::test]
+async fn a_counter_gets_the_expiry_of_a_set_that_was_refused_before_it() {
+    let keys = TestHost::with_memory(10_000, false).keyspace();
+    let batch = keys.begin_transaction(keys.take_turns(&[]).await.unwrap(), &[]);
+    let refused = batch.keys().set(KEY, &[b'0'; 10_000], HOUR, Condition::IfAbsent).await;
+    assert_eq!(refused, Err(KeyspaceError::Full));
+    batch.keys().add_integer(KEY, None, 1).await.unwrap();
+    assert_eq!(life_ms(&keys, KEY).await, Some(HOUR_MS));
+}
+
+#[tokio::test]
+async fn a_counter_that_its_own_batch_has_removed_returns_without_an_expiry() {
+    let keys = TestHost::new().keyspace();
+    let batch = keys.begin_transaction(keys.take_turns(&[]).await.unwrap(), &[]);
+    let own = batch.keys();
+    for removal in ["DEL", "RENAME", "script"] {
+        own.set(KEY, b"4", HOUR, Condition::Always).await.unwrap();
+        let removed = match removal {
+            "DEL" => own.delete(KEY).await,
+            "RENAME" => own.rename(KEY, b"other", Condition::Always).await,
+            _ => script(own).await.keys().delete(KEY).await,
+        };
+        assert_eq!(removed, Ok(true));
+        own.add_integer(KEY, None, 1).await.unwrap();
+        assert_eq!(life_ms(&keys, KEY).await, None, "{removal}");
+    }
+    own.hash_set(key("hash"), &[(b"f", b"v")]).await.unwrap();
+    own.add_members(key("set"), &[b"m"]).await.unwrap();
+    for name in ["hash", "set"] {
+        own.expire(key(name), HOUR, ExpireIf::default()).await.unwrap();
+    }
+    own.hash_remove(key("hash"), &[b"f"]).await.unwrap();
+    own.remove_members(key("set"), &[b"m"]).await.unwrap();
+    for name in ["hash", "set"] {
+        own.add_integer(key(name), None, 1).await.unwrap();
+        assert_eq!(life_ms(&keys, key(name)).await, None, "{name}");
+    }
+}
+
 #[tokio::test]
 async fn turns_are_taken_in_one_order_and_only_for_the_first_keys() {
     let host = TestHost::new();

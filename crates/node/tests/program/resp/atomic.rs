@@ -18,6 +18,9 @@ const CLIENTS: usize = 9;
 /// A deletion or an addition waits this long for its turn.
 const TURN_WAIT: Duration = Duration::from_secs(1);
 
+/// The promise holds while no node is starved, so a race that fails then runs again on a new key.
+const ATTEMPTS: usize = 5;
+
 /// What prepares the key, what all clients send at once, and what reads the outcome. `;` separates
 /// commands, `@` is the key, `#` is the number of the client, and `_` is a space within an argument.
 type Race = (&'static str, &'static str, &'static str);
@@ -128,29 +131,30 @@ fn differences(
     let runs: Vec<Race> = races.repeat(rounds);
     for (number, race) in runs.iter().enumerate() {
         prepare(&mut of_redis[0], *race, &format!("race{number}"));
-        prepare(&mut of_nodes[0], *race, &format!("race{number}"));
+        for attempt in 0..ATTEMPTS {
+            prepare(&mut of_nodes[0], *race, &format!("race{number}.{attempt}"));
+        }
     }
     between(&mut of_nodes[0]);
     let mut differences = Vec::new();
-    let mut starved = 0;
     for (number, race) in runs.iter().enumerate() {
-        let key = format!("race{number}");
-        let expected = run(&mut of_redis, *race, &key);
-        let missed = writes_missing_an_owner(nodes);
-        let began = Instant::now();
-        let replies = run(&mut of_nodes, *race, &key);
-        if replies == expected {
-            continue;
+        let expected = run(&mut of_redis, *race, &format!("race{number}"));
+        let mut replies = Vec::new();
+        for attempt in 0..ATTEMPTS {
+            let missed = writes_missing_an_owner(nodes);
+            let began = Instant::now();
+            replies = run(&mut of_nodes, *race, &format!("race{number}.{attempt}"));
+            let was_starved =
+                began.elapsed() > TURN_WAIT || writes_missing_an_owner(nodes) > missed;
+            if replies == expected || !was_starved {
+                break;
+            }
+            println!("a node was starved during {}: {replies:?}", race.1);
         }
-        // The promise holds while no node is starved.
-        if began.elapsed() > TURN_WAIT || writes_missing_an_owner(nodes) > missed {
-            starved += 1;
-        } else {
+        if replies != expected {
             differences.push(format!("{}: {replies:?}, not {expected:?}", race.1));
         }
     }
-    println!("{} races, {} differences, {starved} while starved", runs.len(), differences.len());
-    assert!(starved < runs.len() / 2, "{starved} races have failed while a node was starved");
     differences
 }
 
@@ -211,6 +215,20 @@ fn a_script_that_the_port_cuts_short_leaves_no_new_key_without_an_expiry() {
         eval(client, "redis.call('INCR', KEYS[1]) error('mine')", "1 attempts").is_error("ERR")
     );
     expect(client, &[("TTL attempts", "-1"), ("GET total", "4")]);
+}
+
+#[test]
+fn a_transaction_whose_set_is_refused_leaves_no_counter_without_an_expiry() {
+    let node = Node::alone(&[("REPLICA__LIMITS__MEMORY", "16MiB")]);
+    let client = &mut node.client();
+    let value = "0".repeat(1_200_000);
+    for (key, options) in [("first", "NX EXAT"), ("second", "EXAT")] {
+        let commands = format!("MULTI; SET @ {value} {options} 4000000000; INCR @; EXEC");
+        let count = send(client, &commands, key, 0);
+        let reply = last_reply(client, count);
+        assert!(reply.starts_with("[-OOM"), "{reply}");
+        expect(client, &[(&format!("EXPIRETIME {key}"), "4000000000")]);
+    }
 }
 
 #[test]
