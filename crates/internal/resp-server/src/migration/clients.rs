@@ -33,6 +33,14 @@ const IDLE_COMMANDS: &str = "NULL acl auth client cluster command config dbsize 
     latency memory monitor ping psubscribe psync quit replconf role select slowlog subscribe sync \
     time";
 
+/// The commands whose first key follows a script and the number of keys.
+const SCRIPT_COMMANDS: &str = "eval eval_ro evalsha evalsha_ro fcall fcall_ro";
+
+/// Other commands of applications whose first argument is no key.
+const KEYLESS_COMMANDS: &str = "bitop blmpop bzmpop flushall flushdb function keys lmpop object \
+    publish pubsub punsubscribe scan script spublish ssubscribe unsubscribe wait xgroup xinfo \
+    xread xreadgroup zmpop";
+
 /// How a Sentinel begins the names of its connections.
 const SENTINEL_NAME_PREFIX: &str = "sentinel-";
 
@@ -57,8 +65,10 @@ struct Sighting<'a> {
     database: u64,
     address: &'a str,
     command: &'a str,
-    /// As Redis has escaped it. It is the name of the key in most commands.
+    /// As Redis has escaped it.
     first_argument: &'a str,
+    /// Empty if the command names no key at a known place.
+    first_key: &'a str,
 }
 
 impl OtherClients {
@@ -181,7 +191,7 @@ impl OtherClients {
     }
 
     fn handle_line(&mut self, scope: &Scope<'_>, line: &str) -> Result<(), String> {
-        let Sighting { database, address, command, first_argument } =
+        let Sighting { database, address, command, first_argument, first_key } =
             Sighting::parse(line).ok_or("the output of MONITOR has an unknown form")?;
         // A Sentinel publishes to the primary that it guards.
         let uses_no_key = is_idle(command) || first_argument == "__sentinel__:hello";
@@ -201,7 +211,7 @@ impl OtherClients {
             return Ok(());
         }
         self.hosts.insert(host(address).to_owned());
-        let name = first_argument.as_bytes();
+        let name = first_key.as_bytes();
         if let Ok(database) = u8::try_from(database)
             && !name.is_empty()
             && (scope.request.to == Side::Redis || scope.is_selected(database, name))
@@ -218,12 +228,19 @@ impl<'a> Sighting<'a> {
         let (client, arguments) = rest.split_once("] \"")?;
         let (database, address) = client.split_once(' ')?;
         let mut arguments = arguments.trim_end().strip_suffix('"')?.split("\" \"");
-        Some(Self {
-            database: database.parse().ok()?,
-            address,
-            command: arguments.next()?,
-            first_argument: arguments.next().unwrap_or_default(),
-        })
+        let command = arguments.next()?;
+        let first_argument = arguments.next().unwrap_or_default();
+        let first_key = if is_among(SCRIPT_COMMANDS, command) {
+            match (arguments.next(), arguments.next()) {
+                (Some(keys), Some(first)) if keys != "0" => first,
+                _ => "",
+            }
+        } else if is_among(KEYLESS_COMMANDS, command) {
+            ""
+        } else {
+            first_argument
+        };
+        Some(Self { database: database.parse().ok()?, address, command, first_argument, first_key })
     }
 }
 
@@ -241,7 +258,11 @@ fn unchecked(failure: &str) -> String {
 }
 
 fn is_idle(command: &str) -> bool {
-    IDLE_COMMANDS.split_whitespace().any(|idle| idle.eq_ignore_ascii_case(command))
+    is_among(IDLE_COMMANDS, command)
+}
+
+fn is_among(commands: &str, command: &str) -> bool {
+    commands.split_whitespace().any(|it| it.eq_ignore_ascii_case(command))
 }
 
 /// A value in a line of `CLIENT LIST`.
@@ -266,7 +287,13 @@ mod tests {
     fn a_value_cannot_pass_for_the_address_of_its_client() {
         let line = "+1.5 [3 [::1]:5000] \"SET\" \"sess:1\" \" [0 lua] \\\"x\"\r\n";
         let address = "[::1]:5000";
-        let expected = Sighting { database: 3, address, command: "SET", first_argument: "sess:1" };
+        let expected = Sighting {
+            database: 3,
+            address,
+            command: "SET",
+            first_argument: "sess:1",
+            first_key: "sess:1",
+        };
         assert!(Sighting::parse(line) == Some(expected));
         assert!(Sighting::parse("-ERR no\r\n").is_none());
     }

@@ -71,14 +71,15 @@ impl Evidence {
     }
 
     /// The Redis lacks the key. A deletion there looks like an eviction, or like an operator who has
-    /// freed memory. So the keys that clients of the nodes use always return.
+    /// freed memory. So the keys that clients of the nodes use return, unless another client
+    /// uses their prefix too.
     fn judge_absent(self, ours: Stamp, clock_ms: i64) -> Verdict {
         let may_be_deleted = match self.history {
             History::Stamped(stamp) => !stamp.has_ended(clock_ms) && ours.resembles(stamp),
             History::Moved => true,
             History::NeverMoved | History::NoLedger => false,
         };
-        if may_be_deleted && !self.is_used { self.judge_by_clients() } else { Verdict::Replace }
+        if may_be_deleted { self.judge_by_clients() } else { Verdict::Replace }
     }
 
     fn judge_present(self, ours: Stamp, theirs: Stamp, clock_ms: i64) -> Verdict {
@@ -169,6 +170,7 @@ mod tests {
         for (evidence, expected) in [
             (used(history), Replace),
             (Evidence { is_named: true, ..unused(history) }, Replace),
+            (Evidence { is_used_by_others: true, ..used(history) }, Conflict),
             (Evidence { is_used_by_others: true, ..unused(history) }, NewerInRedis),
             (unused(history), Undecided),
         ] {

@@ -222,3 +222,49 @@ fn the_key_of_elasticache_never_moves() {
     assert_has(&succeed(&node, "move-back"), &["moved 1 keys"]);
     expect_at(redis.address, &[(&format!("GET {NAME}"), "2")]);
 }
+
+/// Runs `action` while another client of the Redis repeats these commands.
+fn beside_client<T>(redis: &Redis, commands: &[&str], action: impl FnOnce() -> T) -> T {
+    let repeat = |_, is_over: IsOver<'_>| {
+        let mut other = redis.client().unwrap();
+        while !is_over() {
+            for command in commands {
+                other.run(command).unwrap();
+            }
+            run_for(Duration::from_millis(20));
+        }
+    };
+    in_background(1, repeat, action).1
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn a_key_that_another_client_of_the_prefix_has_deleted_does_not_return() {
+    let redis = Redis::start(&[]).unwrap();
+    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    expect(&mut node.client(), &[("SET lock:ours a", "OK")]);
+    expect_at(redis.address, &[("SET lock:theirs b", "OK")]);
+    succeed(&node, "move-in");
+    expect_at(redis.address, &[("DEL lock:theirs", "1")]);
+    beside_client(&redis, &["GET lock:other"], || {
+        assert_has(&fail(&node, "move-back --watch 1"), &["1 string \"lock:*\""]);
+        succeed(&node, "move-back --watch 1 --accept-loss");
+    });
+    expect_at(redis.address, &[("MGET lock:ours lock:theirs", "[a nil]")]);
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn the_watch_sees_the_key_of_a_script_and_takes_no_other_argument_for_a_key() {
+    const MOVE_IN: &str = "move-in --ignore-clients --watch 1";
+    let redis = Redis::start(&[]).unwrap();
+    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    expect(&mut node.client(), &[("SET sess:1 ada", "OK")]);
+    let refusal = beside_client(&redis, &["EVAL return 1 sess:1"], || fail(&node, MOVE_IN));
+    assert_has(&refusal, &["uses \"sess:*\""]);
+
+    // The sessions of ASP.NET have no prefix.
+    expect(&mut node.client(), &[("SET k3j4 bob", "OK")]);
+    let foreign = ["EVAL return 1 jobs:1", "EVAL return 0 word", "SCAN 0", "PUBLISH news 1"];
+    beside_client(&redis, &foreign, || succeed(&node, MOVE_IN));
+}
