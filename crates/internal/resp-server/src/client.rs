@@ -228,7 +228,13 @@ impl Client {
             return self.refuse(&refusal);
         }
         let call = request.and_then(|request| {
-            Some(Call { database, protocol, request, command: command.clone().ok()? })
+            Some(Call {
+                database,
+                protocol,
+                request,
+                command: command.clone().ok()?,
+                part: part.clone(),
+            })
         });
         let mut further_names = Vec::new();
         let (name, work) = match command {

@@ -19,6 +19,7 @@ use crate::pipeline::Name;
 use crate::server::Shared;
 
 /// The part of one command in its transaction. The turns end when the last part is dropped.
+#[derive(Clone)]
 pub(crate) struct Part {
     transaction: Arc<Transaction>,
     /// True for the last command that sets the expiry of its key.
@@ -32,7 +33,7 @@ struct Transaction {
     expiries: Vec<(Name, Expiry)>,
     /// True if all its writes are deletions. They run even if the turns do not come.
     only_deletes: bool,
-    /// The first command begins the batch. During a move, a Redis may run all commands instead.
+    /// The first command begins the batch.
     batch: OnceCell<keyspace::Result<Mutex<Batch<Replica>>>>,
 }
 
@@ -125,6 +126,17 @@ fn may_write(command: &Command) -> bool {
 }
 
 impl Part {
+    /// Takes or renews the turns, for a command that a Redis may run. Redis gets the commands one by
+    /// one, so only the turns keep other transactions out. It also gets them if the turns do not come.
+    pub(crate) async fn hold_turns(&self, shared: &Shared) {
+        let transaction = &*self.transaction;
+        if !transaction.turns.is_empty()
+            && let Ok(batch) = transaction.batch.get_or_init(|| transaction.begin(shared)).await
+        {
+            batch.lock().await.keep_turns().await;
+        }
+    }
+
     /// Runs a command for keys.
     pub(crate) fn run(
         self,

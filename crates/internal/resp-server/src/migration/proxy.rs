@@ -18,6 +18,7 @@ use super::{Migration, Side, scripts};
 use crate::refusals::{Effect, Refusal};
 use crate::scripts::ScriptError;
 use crate::server::Shared;
+use crate::transactions::Part;
 
 /// A command for keys, as the client has sent it and as it was understood.
 pub(crate) struct Call {
@@ -25,6 +26,7 @@ pub(crate) struct Call {
     pub(crate) protocol: Protocol,
     pub(crate) request: Request,
     pub(crate) command: Command,
+    pub(crate) part: Option<Part>,
 }
 
 /// `local` is the work that runs the command in the cluster.
@@ -51,6 +53,10 @@ async fn run(
         let known = timeout(ANSWER_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
         let reason = "this node does not know yet who has the keys; try again";
         known.map_err(|_| Refusal::Upstream(Effect::Nothing, reason.to_owned()))?;
+    }
+    // Before the gate: the holder of a turn may wait there for a cutover, which waits for this command.
+    if let Some(part) = &call.part {
+        Box::pin(part.hold_turns(shared)).await;
     }
     let _running = migration.gate.read().await;
     for name in call.names() {
@@ -350,7 +356,7 @@ mod tests {
         let bytes = redis::cmd(name).arg(arguments).get_packed_command();
         let request = RequestParser::default().parse(&mut &bytes[..], 1 << 20).unwrap().unwrap();
         let command = Command::parse(request.clone()).unwrap();
-        let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
+        let call = Call { database: 0, protocol: Protocol::Resp2, request, command, part: None };
         tokio::select! {
             outcome = forward(&migration, &call, call.to_redis()) => outcome,
             never = redis => never,

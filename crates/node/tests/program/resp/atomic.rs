@@ -168,6 +168,21 @@ fn parallel_commands_get_the_replies_that_redis_gives() {
     }
 }
 
+#[test]
+#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+fn transactions_exclude_each_other_also_while_a_redis_has_the_keys() {
+    let redis = Redis::start(&[]).unwrap();
+    let url = redis.url();
+    let variables = [("REPLICA__RESP__WAIT_MAX", "1m"), ("REPLICA__RESP__MOVE_FROM", &url)];
+    let nodes = start_all(&mut cluster_commands(2, MODES[0], &variables));
+    let races = [
+        ("SET @ code", "MULTI; GET @; DEL @; EXEC", "EXISTS @"),
+        ("DEL @", "MULTI; ZCARD @; ZADD @ 1 #; EXPIRE @ 900; EXEC", "ZCARD @"),
+    ];
+    let differences = differences(&nodes, &races, 2, |_| {});
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
 /// Writes ever smaller values, until many in a row get `OOM`.
 fn fill_memory(client: &mut RespClient) {
     let mut number = 0;
