@@ -50,6 +50,9 @@ enum Command {
     /// Compares the service with the same service on Redis and on Tomcat, under load
     #[command(disable_help_flag = true)]
     Service(processes::Arguments),
+    /// Compares ten nodes behind HAProxy, with and without the route cookie, with Redis and Tomcat
+    #[command(disable_help_flag = true)]
+    Routes(processes::Arguments),
     /// Measures clusters of the service: replicated writes, joins, crashes, and large sessions
     #[command(disable_help_flag = true)]
     Cluster(processes::Arguments),
@@ -78,6 +81,7 @@ fn main() -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Service(arguments) => processes::run("service", &arguments),
+        Command::Routes(arguments) => processes::run("routes", &arguments),
         Command::Cluster(arguments) => processes::run("cluster", &arguments),
         Command::Scale(arguments) => processes::run("scale", &arguments),
         Command::Persistence(arguments) => processes::run("persistence", &arguments),

@@ -48,27 +48,45 @@ impl Output {
             write(&base.with_extension(extension), text)?;
         }
         println!("written to {}.md, .json and .svg", base.display());
-        if self.record { record(command, results) } else { Ok(()) }
+        if !self.record {
+            return Ok(());
+        }
+        let chart = in_manual(&format!("images/{command}.svg"));
+        if chart.exists() {
+            write(&chart, svg)?;
+        }
+        record(&format!("cargo x bench {command} --record"), markdown)
+    }
+
+    /// Prints and writes a further table of a command, which has its own place in the manual.
+    ///
+    /// # Errors
+    /// Same as [`write`](Self::write), which must come first.
+    pub fn write_part(&self, command: &str, part: &str, markdown: &str) -> Result<()> {
+        println!("{markdown}");
+        write(&self.out.join(format!("{command}-{part}.md")), markdown)?;
+        if self.record {
+            record(&format!("cargo x bench {command} --record: {part}"), markdown)?;
+        }
+        Ok(())
     }
 }
 
-/// Replaces the tables of a command, which are between two marker comments, and its chart if the
-/// manual has one.
-fn record(command: &str, results: &Results) -> Result<()> {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let begin = format!("<!-- cargo x bench {command} --record -->\n");
-    let tables = format!("{}\nMeasured on {}.\n", results.markdown, machine());
-    let chart = docs.join(format!("images/{command}.svg"));
-    if chart.exists() {
-        write(&chart, &results.svg)?;
-    }
-    for page in PAGES {
-        let page = docs.join(page);
+fn in_manual(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(file)
+}
+
+/// Replaces the tables between the comment `marker` and the next [`END`].
+fn record(marker: &str, markdown: &str) -> Result<()> {
+    let begin = format!("<!-- {marker} -->\n");
+    let release = env!("CARGO_PKG_VERSION");
+    let tables = format!("{markdown}\nMeasured with release {release} on {}.\n", machine());
+    for page in PAGES.map(in_manual) {
         if let Some(new) = replace(&std::fs::read_to_string(&page)?, &begin, &tables) {
             return write(&page, &new);
         }
     }
-    bail!("the manual has no table for `{command}`: leave out --record")
+    bail!("the manual has no table for `{marker}`: leave out --record")
 }
 
 /// The processor, the number of cores that this process may use, and the system.

@@ -1,6 +1,8 @@
 //! Draws the results: four panels with logarithmic axes. Constant cost is a level line, and cost
 //! that grows with the cluster is a slope. The colours are legible on white and on black.
 
+use std::ops::Range;
+
 use anyhow::Result;
 use plotters::coord::Shift;
 use plotters::prelude::*;
@@ -9,7 +11,10 @@ use protocol_sim::growth::Figures;
 use super::Series;
 
 /// Size of a panel, in pixels.
-const PANEL: (u32, u32) = (440, 290);
+const PANEL: (u32, u32) = (470, 290);
+
+/// The legend stands beside the grid, in this many pixels of the panel.
+const LEGEND_WIDTH: u32 = 130;
 
 const GREY: RGBColor = RGBColor(0x7a, 0x82, 0x8b);
 const HEARTBEATS: RGBColor = RGBColor(0x8f, 0x6f, 0xd8);
@@ -89,19 +94,20 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) 
     let members = range(|point| point.0);
     let values = range(|point| point.1);
     let text = ("sans-serif", 12).into_font().color(&GREY);
-    // Leaves space for the legend.
-    let values = values.start / 1.5..values.end * 4.0;
-    let mut chart = ChartBuilder::on(area)
+    let values = values.start / 1.5..values.end * 1.5;
+    let (plot, legend) = area.split_horizontally(PANEL.0 - LEGEND_WIDTH);
+    let mut chart = ChartBuilder::on(&plot)
         .caption(title, ("sans-serif", 14).into_font().color(&GREY))
         .margin(8)
-        .margin_right(20)
         .x_label_area_size(34)
-        .y_label_area_size(54)
-        .build_cartesian_2d(members.log_scale(), values.log_scale())?;
+        .y_label_area_size(40)
+        .build_cartesian_2d(
+            members.clone().log_scale().with_key_points(ticks(&members)),
+            values.clone().log_scale().with_key_points(ticks(&values)),
+        )?;
     chart
         .configure_mesh()
         .x_desc("members")
-        .y_labels(6)
         .x_label_formatter(&f64::to_string)
         .y_label_formatter(&f64::to_string)
         .axis_style(GREY)
@@ -109,13 +115,23 @@ fn draw(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, lines: &[Line]) 
         .bold_line_style(GREY.mix(0.3))
         .light_line_style(TRANSPARENT)
         .draw()?;
-    for line in lines {
+    for (line, y) in lines.iter().zip((40..).step_by(18)) {
         let style = line.colour.stroke_width(line.width);
-        let series = LineSeries::new(line.points.iter().copied(), style).point_size(3);
-        let key = move |(x, y)| PathElement::new([(x, y), (x + 16, y)], style);
-        chart.draw_series(series)?.label(&line.name).legend(key);
+        chart.draw_series(LineSeries::new(line.points.iter().copied(), style).point_size(3))?;
+        legend.draw(&PathElement::new([(0, y), (16, y)], style))?;
+        legend.draw(&Text::new(line.name.as_str(), (20, y - 4), text.clone()))?;
     }
-    let position = SeriesLabelPosition::UpperRight;
-    chart.configure_series_labels().position(position).label_font(text).draw()?;
     Ok(())
+}
+
+/// The labels of a logarithmic axis: 1, 2, 5, 10, 20 and so on.
+fn ticks(range: &Range<f64>) -> Vec<f64> {
+    let mut ticks = Vec::new();
+    let mut power = 1.0;
+    while power <= range.end {
+        ticks.extend([power, 2.0 * power, 5.0 * power]);
+        power *= 10.0;
+    }
+    ticks.retain(|tick| (range.start..=range.end).contains(tick));
+    ticks
 }

@@ -51,7 +51,8 @@ pub(crate) async fn run(redis: Option<SocketAddr>, is_sliding: bool) -> Result<(
     };
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("ready http={}", listener.local_addr()?);
-    axum::serve(listener, app.route("/mem", get(replica_service::mem))).await?;
+    let app = app.route("/mem", get(replica_service::mem)).route("/health", get(async || "ok"));
+    axum::serve(listener, app).await?;
     Ok(())
 }
 

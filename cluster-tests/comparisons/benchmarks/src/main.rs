@@ -7,6 +7,7 @@ mod persistence;
 mod quic;
 mod relay;
 mod resp;
+mod routes;
 mod scale;
 mod servers;
 mod service;
@@ -28,6 +29,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Service(service::Settings),
+    Routes(routes::Settings),
     Cluster(cluster::Settings),
     Scale(scale::Settings),
     Persistence(persistence::Settings),
@@ -56,6 +58,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Service(settings) => service::run(&settings)?,
+        Command::Routes(settings) => routes::run(&settings)?,
         Command::Cluster(settings) => cluster::run(&settings)?,
         Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,

@@ -1,4 +1,4 @@
-//! The services that are compared: three nodes each, on loopback.
+//! The services that are compared, on loopback.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use crate::relay;
 
+/// The nodes of a service, unless a benchmark asks for more.
 pub(crate) const NODES: usize = 3;
 
 /// Where Debian installs Tomcat.
@@ -128,12 +129,12 @@ impl Servers {
         match kind {
             Kind::AllToAll => Self::replica(program, Mode::AllToAll, 0),
             Kind::PrimaryBackup => Self::replica(program, Mode::PrimaryBackup, 0),
-            Kind::Redis | Kind::RedisReplicas => with_redis(kind, None),
-            Kind::TomcatDelta => tomcat("delta"),
-            Kind::TomcatDeltaSync => tomcat("delta-sync"),
-            Kind::TomcatBackup => tomcat("backup"),
+            Kind::Redis | Kind::RedisReplicas => with_redis(kind, NODES, None),
+            Kind::TomcatDelta => tomcat("delta", NODES),
+            Kind::TomcatDeltaSync => tomcat("delta-sync", NODES),
+            Kind::TomcatBackup => tomcat("backup", NODES),
             Kind::TomcatReplica => tomcat_with_nodes(program),
-            Kind::NoSessions => axum_nodes(&[], Vec::new(), Vec::new()),
+            Kind::NoSessions => axum_nodes(NODES, &[], Vec::new(), Vec::new()),
         }
     }
 
@@ -147,7 +148,9 @@ impl Servers {
         let mode = match kind {
             Kind::AllToAll => Mode::AllToAll,
             Kind::PrimaryBackup => Mode::PrimaryBackup,
-            Kind::Redis | Kind::RedisReplicas => return with_redis(kind, Some(delay)).map(Some),
+            Kind::Redis | Kind::RedisReplicas => {
+                return with_redis(kind, NODES, Some(delay)).map(Some);
+            }
             Kind::TomcatDelta
             | Kind::TomcatDeltaSync
             | Kind::TomcatBackup
@@ -156,7 +159,7 @@ impl Servers {
         };
         let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
         let setup = Setup { variables, proxy_seed: Some(0), ..Setup::default() };
-        let servers = Self::start_cluster(program, setup)?;
+        let servers = Self::start_cluster(program, NODES, setup)?;
         servers.cluster().context("no cluster")?.delay_all_links(delay)?;
         Ok(Some(servers))
     }
@@ -171,16 +174,20 @@ impl Servers {
         variables: &[(&str, &str)],
         joining_later: usize,
     ) -> Result<Self> {
-        Self::start_cluster(program, Setup { variables, joining_later, ..Setup::default() })
+        Self::start_cluster(program, NODES, Setup { variables, joining_later, ..Setup::default() })
     }
 
-    pub(crate) fn start_cluster(program: &NodeProgram, setup: Setup<'_>) -> Result<Self> {
+    pub(crate) fn start_cluster(
+        program: &NodeProgram,
+        nodes: usize,
+        setup: Setup<'_>,
+    ) -> Result<Self> {
         // Without it, the nodes would mark their sessions, which no application does.
         let variables = &[setup.variables, &[("REPLICA__APP__CONTRACT", "true")]].concat();
-        let mut cluster = Cluster::prepare(program, NODES, Setup { variables, ..setup })?;
-        cluster.start_nodes(0..NODES)?;
+        let mut cluster = Cluster::prepare(program, nodes, Setup { variables, ..setup })?;
+        cluster.start_nodes(0..nodes)?;
         cluster.wait_until_connected()?;
-        let addresses = (0..NODES).map(|node| cluster.http(node)).collect();
+        let addresses = (0..nodes).map(|node| cluster.http(node)).collect();
         Ok(Self { addresses, backend: Backend::Replica(cluster) })
     }
 
@@ -282,22 +289,23 @@ pub(crate) fn start_redis(copies: usize) -> Result<(Vec<Process>, Vec<SocketAddr
     Ok((processes, addresses))
 }
 
-fn with_redis(kind: Kind, delay: Option<Duration>) -> Result<Servers> {
+pub(crate) fn with_redis(kind: Kind, nodes: usize, delay: Option<Duration>) -> Result<Servers> {
     let (processes, addresses) = start_redis(kind.copies_per_session())?;
     let primary = addresses[0];
     let address = delay.map_or(Ok(primary), |delay| relay::start(primary, delay))?;
     let mut arguments = vec![format!("--redis={address}")];
     arguments.extend((kind == Kind::RedisReplicas).then(|| "--sliding".to_owned()));
-    axum_nodes(&arguments, addresses, processes)
+    axum_nodes(nodes, &arguments, addresses, processes)
 }
 
 fn axum_nodes(
+    nodes: usize,
     arguments: &[String],
     redis: Vec<SocketAddr>,
     mut processes: Vec<Process>,
 ) -> Result<Servers> {
     let mut addresses = Vec::new();
-    for _ in 0..NODES {
+    for _ in 0..nodes {
         let mut node = Command::new(std::env::current_exe()?);
         node.arg("axum-service").args(arguments);
         let node = Process::start(&mut node)?;
@@ -308,11 +316,11 @@ fn axum_nodes(
     Ok(Servers { addresses, backend: Backend::Others { processes, redis, has_sessions } })
 }
 
-fn tomcat(manager: &str) -> Result<Servers> {
+pub(crate) fn tomcat(manager: &str, nodes: usize) -> Result<Servers> {
     let class_path = class_path()?;
-    let members: Vec<String> = free_tcp_ports(NODES)?.iter().map(ToString::to_string).collect();
+    let members: Vec<String> = free_tcp_ports(nodes)?.iter().map(ToString::to_string).collect();
     let mut processes = Vec::new();
-    for node in 0..NODES {
+    for node in 0..nodes {
         let mut java = Command::new("java");
         java.args(["-cp", &class_path, TOMCAT_SERVICE, manager, &node.to_string()]).args(&members);
         let java = Process::start(&mut java)?;

@@ -132,6 +132,8 @@ public final class SessionService extends HttpServlet {
             System.gc();
             Runtime runtime = Runtime.getRuntime();
             answer(response, 200, Long.toString(runtime.totalMemory() - runtime.freeMemory()));
+        } else if (path.equals("/health")) {
+            answer(response, 200, "ok");
         } else if (path.equals("/login")) {
             login(request, session);
             answer(response, 200, "ok");

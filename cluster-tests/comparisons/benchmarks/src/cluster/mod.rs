@@ -113,7 +113,7 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
     let variables =
         &[("REPLICA__REPLICATION__MODE", mode.name()), ("REPLICA__REPLICATION__ACK", "all")];
     let setup = Setup { variables, has_fixed_members: kind == Kind::AllToAll, ..Setup::default() };
-    let mut servers = Servers::start_cluster(&NodeProgram::this()?, setup)?;
+    let mut servers = Servers::start_cluster(&NodeProgram::this()?, NODES, setup)?;
     let crash_at_level_all = crash::measure(servers.cluster_mut().context("no cluster")?)?;
     drop(servers);
     step("ten times the sessions");
@@ -158,7 +158,9 @@ fn markdown(settings: &Settings, figures: &[Figures]) -> String {
     row("with retries", |it| phases(it.crash_at_level_all.longest_with_retries_ms));
     row("ten times the size and number: a login", |it| growth(it, "µs", |it| it.login_us));
     row("a request", |it| growth(it, "µs", |it| it.request_us));
-    row("memory of all copies", |it| growth(it, "B", |it| it.session_bytes));
+    row("memory of all copies", |it| {
+        format!("{:.1} ×", it.tenfold[1].session_bytes / it.tenfold[0].session_bytes)
+    });
     text
 }
 

@@ -133,9 +133,7 @@ pub(super) fn markdown(contenders: &[Contender]) -> String {
     if loads.is_empty() {
         return String::new();
     }
-    let has_distant = loads.iter().any(|(load, _)| *load == LoadName::Distant);
-    let mut titles: Vec<&str> = loads.iter().map(|(_, title)| *title).collect();
-    titles.extend(has_distant.then_some("p50 there"));
+    let titles: Vec<&str> = loads.iter().map(|(_, title)| *title).collect();
     let line = "---|".repeat(titles.len() + 1);
     let mut text = format!("| per processor second | {} |\n|{line}\n", titles.join(" | "));
     let mut others = String::new();
@@ -160,16 +158,28 @@ pub(super) fn markdown(contenders: &[Contender]) -> String {
             }
             text += " |";
         }
-        if has_distant {
-            let p50 = contender.median_of(LoadName::Distant, |it| it.p50_ms);
-            let _ = write!(text, " {} |", p50.map(|ms| format!("{ms:.2} ms")).unwrap_or_default());
-        }
         text.push('\n');
     }
     if !others.is_empty() {
         let _ = write!(text, "\n| | divided by | load | ratio |\n|---|---|---|---|\n{others}");
     }
     text
+}
+
+/// The time of a request when the servers are apart; `None` if that load has not run.
+pub(super) fn latency_markdown(contenders: &[Contender]) -> Option<String> {
+    let mut rows = String::new();
+    for contender in contenders {
+        if let Some(p50) = contender.median_of(LoadName::Distant, |it| it.p50_ms)
+            && let Some(p99) = contender.median_of(LoadName::Distant, |it| it.p99_ms)
+        {
+            let _ = writeln!(rows, "| {} | {p50:.2} ms | {p99:.2} ms |", contender.title);
+        }
+    }
+    if rows.is_empty() {
+        return None;
+    }
+    Some(format!("| | median | 99th percentile |\n|---|---|---|\n{rows}"))
 }
 
 /// The bars of a load: the ratio of each charted service to one Redis, as in the table. There are
@@ -197,5 +207,10 @@ pub(super) fn bar(contender: &Contender, value: f64) -> Option<Bar> {
     if contender.kind.is_tomcat() || contender.kind == Kind::NoSessions {
         return None;
     }
-    Some(Bar { is_ours: contender.kind.is_ours(), ..Bar::new(&contender.title, value) })
+    // The chart also stands where no text explains "sliding".
+    let label = match contender.kind == Kind::RedisReplicas {
+        true => "3 Redis, reads renew expiry",
+        false => &contender.title,
+    };
+    Some(Bar { is_ours: contender.kind.is_ours(), ..Bar::new(label, value) })
 }

@@ -103,7 +103,11 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
     });
     let markdown = markdown(settings, contenders, &rows);
     let results = Results { markdown, json, svg: svg(contenders)? };
-    settings.output.write("service", &results)
+    settings.output.write("service", &results)?;
+    if let Some(latency) = loads::latency_markdown(contenders) {
+        settings.output.write_part("service", "latency", &latency)?;
+    }
+    Ok(())
 }
 
 fn rounds_json(contender: &Contender) -> Value {
@@ -132,24 +136,24 @@ fn rounds_json(contender: &Contender) -> Value {
     json!({ "title": contender.title, "rounds": rounds })
 }
 
-/// The chart of the README. The tables have the other loads.
+/// The chart of the README, where a longer bar is always better. The tables have the other loads.
 fn svg(contenders: &[Contender]) -> Result<String> {
     let mut memory = Vec::new();
     for contender in contenders {
         if let Some(bytes) = contender.bytes_per_session {
-            memory.extend(loads::bar(contender, bytes));
+            memory.extend(loads::bar(contender, 1e6 / bytes));
         }
     }
     let mut panels = vec![
         (
-            "Requests per processor second, one in ten writes (one Redis = 1)",
+            "Requests per processor second, 10 % writes (one Redis = 1)",
             loads::ratio_bars(contenders, LoadName::FewWrites),
         ),
         (
             "Logins per processor second (one Redis = 1)",
             loads::ratio_bars(contenders, LoadName::Logins),
         ),
-        ("Bytes for all copies of a session (less is better)", memory),
+        ("Sessions per megabyte, with all their copies", memory),
     ];
     panels.retain(|(_, bars)| !bars.is_empty());
     bars::svg(&panels)
