@@ -73,7 +73,7 @@ fn commands() -> Vec<MembershipCommand> {
         MembershipCommand::SetProtocol { version: 5 },
         MembershipCommand::Leave { incarnation: Incarnation(3) },
     ];
-    // Add new commands above.
+    // Add a new command to `requests`: here it would change recorded bytes.
     for command in &commands {
         match command {
             MembershipCommand::Begin { .. }
@@ -180,8 +180,12 @@ pub(crate) fn requests() -> Vec<(&'static str, RaftRequest)> {
         RaftRequest::Append(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
     };
     let (vote, meta) = (vote(), meta());
-    let propose =
-        commands().into_iter().map(|command| RaftRequest::Propose { command, wait_ms: 5 });
+    // The recorded entries and states lack this command.
+    let expire = MembershipCommand::ExpireAbsent { incarnation: Incarnation(3) };
+    let propose = commands()
+        .into_iter()
+        .chain([expire])
+        .map(|command| RaftRequest::Propose { command, wait_ms: 5 });
     let requests = [
         ("heartbeat", append(Vec::new(), None)),
         ("entries", append(entries(), Some(log_id()))),
