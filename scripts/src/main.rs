@@ -40,7 +40,7 @@ enum Task {
     Fix,
     /// Checks rules that the compiler cannot check: dependencies, purity, citations, links.
     Tidy,
-    /// Runs the fuzz targets of `cluster-tests/fuzz` one after another.
+    /// Runs the fuzz targets of `cluster-tests/fuzz` one after another, and updates their corpus.
     Fuzz {
         /// Minutes per target.
         #[arg(long, default_value_t = 1)]

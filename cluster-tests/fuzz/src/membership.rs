@@ -12,9 +12,9 @@ use receiver::{Receiver, snapshot_of, state};
 ///
 /// # Panics
 /// If the message changes when it is encoded and decoded again, or if handling it panics.
-pub fn message(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) -> bool {
     let Some(message) = decode_message(bytes) else {
-        return;
+        return false;
     };
     let encoded = encode_message(&message);
     assert_eq!(decode_message(&encoded).as_ref(), Some(&message));
@@ -23,6 +23,7 @@ pub fn message(bytes: &[u8]) {
         receiver.handle(&message);
         receiver.handle(&message);
     }
+    true
 }
 
 /// Decodes a request to a voter, and a response. Applies the commands or the state in a valid
@@ -31,15 +32,15 @@ pub fn message(bytes: &[u8]) {
 /// # Panics
 /// If the request changes when it is encoded and decoded again, if handling it panics, or if
 /// commands lead to an invalid state.
-pub fn request(bytes: &[u8]) {
-    let _ = decode_response(bytes);
+pub fn request(bytes: &[u8]) -> bool {
+    let is_response = decode_response(bytes);
     let Some(RequestPayload { state: replaced, commands }) = decode_request(bytes) else {
-        return;
+        return is_response;
     };
     if let Some(mut replaced) = replaced {
         send_snapshot(&replaced);
         apply_more(&mut replaced);
-        return;
+        return true;
     }
     let mut state = state();
     for (index, command) in &commands {
@@ -48,6 +49,7 @@ pub fn request(bytes: &[u8]) {
         let _ = state.apply(if *index == 0 { next } else { *index }, command);
     }
     assert!(send_snapshot(&state), "invalid state {:?}", state.view());
+    true
 }
 
 /// Sends the state to a member as a cluster snapshot; returns false if the snapshot is invalid.

@@ -14,18 +14,18 @@ const NEEDED: &str = "cluster.name = \"shop\"\n\
 ///
 /// # Panics
 /// An error is empty, or a line of it does not name the source and the key.
-pub fn config(bytes: &[u8]) {
+pub fn config(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
-    read(&text);
-    read(&format!("{NEEDED}{text}"));
+    let is_valid_alone = read(&text);
+    read(&format!("{NEEDED}{text}")) || is_valid_alone
 }
 
-fn read(text: &str) {
+fn read(text: &str) -> bool {
     let error = match Config::from_toml(text, "") {
         Ok(config) => {
             // The configuration is shown in logs.
             assert!(!format!("{config:?}").is_empty());
-            return;
+            return true;
         }
         Err(error) => error,
     };
@@ -39,6 +39,7 @@ fn read(text: &str) {
         );
         assert!(line.contains(problem.key()), "{} is not in: {line}", problem.key());
     }
+    false
 }
 
 /// Sends `bytes` as a cookie header, as a session id, and as the token of an existing session.
@@ -46,18 +47,19 @@ fn read(text: &str) {
 /// # Panics
 /// The response is an error, a cookie in it does not parse back to the value that was written, or
 /// the content of a token hides the session.
-pub fn cookies(bytes: &[u8]) {
+pub fn cookies(bytes: &[u8]) -> bool {
     let (id_name, token_name) =
         (&SERVICE.replica.cookie().name, &SERVICE.replica.cookie().token_name);
     SERVICE.ask(bytes);
     SERVICE.ask(&[id_name.as_bytes(), b"=", bytes].concat());
     let text = format!("{id_name}={}; {token_name}=", SERVICE.known_id);
     let Some(answer) = SERVICE.ask(&[text.as_bytes(), bytes].concat()) else {
-        return;
+        return false;
     };
     assert_eq!(answer.body, "1", "the session is found whatever the token is");
     if let Some(text) = answer.cookies.get(id_name) {
         let id: SessionId = text.parse().expect("the id cookie is valid");
         assert_eq!(id.to_cookie(), *text);
     }
+    true
 }

@@ -14,11 +14,12 @@ const SLACK_BYTES: usize = 64;
 /// If the result depends on how the input is split, if the parser exceeds its limit, if a request
 /// changes by encoding and parsing it, if an error is not one line, or if a pattern does not match
 /// its own escaped text.
-pub fn connection(bytes: &[u8]) {
+pub fn connection(bytes: &[u8]) -> bool {
     let whole = parse(bytes, usize::MAX);
     for part_bytes in [1, 2 + bytes.len() % 29] {
         assert!(parse(bytes, part_bytes) == whole, "in parts of {part_bytes} bytes");
     }
+    let mut has_command = false;
     for request in whole.0 {
         let strings = request.arguments().iter().cloned().map(Reply::Bulk);
         let encoded = encode(&Reply::Array(strings.collect()));
@@ -30,8 +31,11 @@ pub fn connection(bytes: &[u8]) {
             let reply = encode(&Reply::error(&error));
             let line = reply.strip_suffix(b"\r\n").expect("a line");
             assert!(line.len() < 200 && line.iter().all(|byte| (b' '..=b'~').contains(byte)));
+        } else {
+            has_command = true;
         }
     }
+    has_command
 }
 
 fn parse(bytes: &[u8], part_bytes: usize) -> (Vec<Request>, Option<ProtocolError>) {

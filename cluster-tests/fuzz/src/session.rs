@@ -15,7 +15,7 @@ const KEY: SessionKey = SessionKey([3; 16]);
 ///
 /// # Panics
 /// If a decoded value is encoded differently: then two strings would have the same meaning.
-pub fn token(bytes: &[u8]) {
+pub fn token(bytes: &[u8]) -> bool {
     let keys = TokenKeys::new(vec![SECRET.to_vec()], CLUSTER).expect("a long key");
     if let Ok(text) = std::str::from_utf8(bytes) {
         if let Ok(id) = text.parse::<SessionId>() {
@@ -26,10 +26,12 @@ pub fn token(bytes: &[u8]) {
         }
     }
     let text = signed(bytes);
-    match keys.verify(KEY, &text) {
-        Ok(token) => assert_eq!(keys.sign(KEY, &token), text),
-        Err(error) => assert_ne!(error, TokenError::Forged, "the signature is valid"),
+    let verified = keys.verify(KEY, &text);
+    match &verified {
+        Ok(token) => assert_eq!(keys.sign(KEY, token), text),
+        Err(error) => assert_ne!(*error, TokenError::Forged, "the signature is valid"),
     }
+    verified.is_ok()
 }
 
 /// A fuzzer cannot guess the MAC, so its input is only the body.

@@ -31,7 +31,7 @@ pub(super) struct FuzzedCluster<'a> {
     /// Number of sessions in each of two slots.
     sessions: u8,
     /// Ids are random, so none is used twice.
-    created: BTreeSet<SessionKey>,
+    pub created: BTreeSet<SessionKey>,
 }
 
 impl<'a> FuzzedCluster<'a> {
