@@ -23,6 +23,9 @@ const ROLE: Register<String> = Register::new("role");
 /// What the application says about a visitor without a session.
 const NOBODY: &str = "user= role=";
 
+/// A request waits 15 s for a starting node, so even a second attempt is rare.
+const ATTEMPTS_MAX: usize = 3;
+
 const SESSION_ROUTES: [&str; 13] = [
     "/login?user=admin",
     "/remember?user=admin",
@@ -174,8 +177,19 @@ fn in_the_cluster_of_an_application_a_plain_node_serves_no_session() {
     assert!(process::run(&mut operator).unwrap().contains("\"handle\""));
 }
 
+/// On a busy machine, a request may give up before its node joins. Such an attempt proves nothing.
 #[test]
 fn requests_that_wait_for_a_starting_plain_node_do_not_reach_the_application() {
+    for _ in 0..ATTEMPTS_MAX {
+        if are_waiting_requests_refused() {
+            return;
+        }
+    }
+    panic!("in each of {ATTEMPTS_MAX} attempts, a request got a 503 instead of a 403");
+}
+
+/// False if a request has given up. In both cases, checks that the application is untouched.
+fn are_waiting_requests_refused() -> bool {
     let (secret, quic) = (new_secret(), free_udp_ports(3).unwrap());
     let application = Application::start(&secret, &[], quic[0]);
     let mut ada = visitor(application.http, "/login");
@@ -189,13 +203,19 @@ fn requests_that_wait_for_a_starting_plain_node_do_not_reach_the_application() {
         write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
         stream
     });
+    // The node accepts connections in order, so it has both before its seed exists.
+    Client::new().get_ok(http.parse().unwrap(), "/live").unwrap();
 
     let _seed = start(&mut node_with_contract(&secret, &quic[..1], quic[1]));
+    let mut are_refused = true;
     for mut stream in waiting {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
-        // On a busy machine, a request may give up before the node joins.
-        assert!(matches!(answer.split(' ').nth(1), Some("403" | "503")), "{answer}");
+        match answer.split(' ').nth(1) {
+            Some("403") => assert!(answer.contains("app.contract = true"), "{answer}"),
+            Some("503") => are_refused = false,
+            _ => panic!("{answer}"),
+        }
     }
     wait_until_ready(&plain);
     // A clean stop hands over all writes.
@@ -203,6 +223,7 @@ fn requests_that_wait_for_a_starting_plain_node_do_not_reach_the_application() {
     assert_eq!(exit_code(&mut plain), Some(0));
     assert_eq!(application.describe(&mut ada), "user=ada role=");
     assert_eq!(application.sessions_of("ada").len(), 1);
+    are_refused
 }
 
 #[test]
