@@ -68,7 +68,7 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
     ))
 }
 
-/// One line for each key, with its value and its source.
+/// One line for each key, with its value and its source. The keys that the user has set come first.
 fn settings_table(config: &Config, app: &App) -> String {
     let mut settings = vec![
         config.effective_setting("app.contract", app.contract.to_string()),
@@ -77,10 +77,21 @@ fn settings_table(config: &Config, app: &App) -> String {
     ];
     settings.extend(config.effective_settings());
     let mut lines = Vec::new();
+    let mut defaults = Vec::new();
     for setting in settings {
         let assignment = format!("{} = {}", setting.key, setting.value);
-        lines.push(format!("{assignment:<48} # {}", setting.source));
+        let line = format!("{assignment:<48} # {}", setting.source);
+        // A node without a cluster has further defaults, in a layer of that name.
+        if matches!(setting.source.as_str(), "default" | "defaults") {
+            defaults.push(line);
+        } else {
+            lines.push(line);
+        }
     }
+    if !lines.is_empty() {
+        lines.push(String::new());
+    }
+    lines.extend(defaults);
     lines.join("\n")
 }
 

@@ -109,6 +109,19 @@ fn check_needs_no_file_and_prints_the_mode() {
 }
 
 #[test]
+fn check_prints_the_keys_that_are_set_before_the_defaults() {
+    let mut check = program(["check"]);
+    check.env_clear().env("REPLICA__APP__HTTP", "127.0.0.1:0");
+    check.env("REPLICA__RESP__LISTEN", "127.0.0.1:0");
+    let printed = process::run(check.env("REPLICA__SESSION__IDLE_TIMEOUT", "7m")).unwrap();
+    let paragraphs: Vec<&str> = printed.split("\n\n").collect();
+    let [_summary, set, defaults] = paragraphs[..] else { panic!("{printed}") };
+    let keys: Vec<&str> = set.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(keys, ["app.http", "resp.listen", "session.idle_timeout"], "{printed}");
+    assert!(defaults.contains("session.absolute_timeout = "), "{printed}");
+}
+
+#[test]
 fn check_prints_warnings_and_how_many_nodes_are_expected() {
     let mut check = program(["check"]);
     check.env("REPLICA__CLUSTER__SECRET", new_secret()).envs([
