@@ -196,7 +196,7 @@ pub(crate) struct ModeArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) backups: u64,
     /// How long to wait until all sessions have moved
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = crate::seconds::parse)]
     pub(crate) wait: u64,
     #[command(flatten)]
     pub(crate) operate: OperateArgs,
@@ -222,7 +222,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) yes: bool,
     /// How long to wait until all sessions are back
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = crate::seconds::parse)]
     pub(crate) wait: u64,
     #[command(flatten)]
     pub(crate) operate: OperateArgs,

@@ -49,9 +49,9 @@ struct CommonArgs {
     /// Do not wait for this member, which is down or has no Redis port; can be given more than once
     #[arg(long = "ignore-node", value_name = "NAME")]
     ignored_nodes: Vec<String>,
-    /// How long to watch the Redis for other clients [default: 10]
-    #[arg(long, value_name = "SECONDS")]
-    watch: Option<u32>,
+    /// How long to watch the Redis for other clients [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = crate::seconds::parse)]
+    watch: Option<u64>,
     /// Print the plan and change no key; fails if the move would be refused
     #[arg(long)]
     dry_run: bool,
@@ -86,7 +86,7 @@ impl CommonArgs {
             ..Move::new(to)
         };
         if let Some(seconds) = self.watch {
-            request.watch = Duration::from_secs(seconds.into());
+            request.watch = Duration::from_secs(seconds);
         }
         request
     }
