@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use crate::mutants::MutatedCopy;
 use crate::passthrough::SIMULATORS;
 use crate::tidy;
 use crate::workspace::{Workspace, status};
@@ -44,13 +45,15 @@ pub(crate) const STEPS: &[(&str, Step)] = &[
 pub(crate) const TEST_STEPS: &[(&str, Step)] = &[
     ("real-time", |workspace| {
         // Cargo would build the dependencies again for a selection without the simulators.
-        let others = "--skip explorer:: --skip flood:: --skip storms:: --skip a_seed_repeats_a_run";
+        let others = "--skip explorer:: --skip flood:: --skip storms:: --skip a_seed_repeats_a_run \
+                      --skip a_violation_fails_and_names_its_run";
         cargo(workspace, &format!("test --workspace --tests --no-fail-fast -- --ignored {others}"))
     }),
     ("processes", |workspace| cargo(workspace, "test --workspace --test cluster")),
     ("simulated", |workspace| {
         let tests = "--test simulator --test runs --no-fail-fast -- --ignored --skip five_million";
-        cargo(workspace, &format!("test {SIMULATORS} {tests}"))
+        let mut test = MutatedCopy::of(workspace)?.cargo("test", &format!("{SIMULATORS} {tests}"));
+        Ok(passed_if(status(&mut test)?.success()))
     }),
 ];
 
@@ -79,6 +82,9 @@ pub(crate) const LONG_STEPS: &[(&str, Step)] = &[
     }),
     ("explore", |workspace| cargo(workspace, "x explore")),
     ("mutants", |workspace| cargo(workspace, "x mutants")),
+    ("mutant-tests", |workspace| {
+        Ok(passed_if(MutatedCopy::of(workspace)?.tests_catch_their_mutants()?))
+    }),
     ("compat", |workspace| cargo(workspace, "x compat --earlier")),
     ("cluster", |workspace| cargo(workspace, "x cluster")),
     ("chaos", |workspace| cargo(workspace, "x chaos --minutes 30")),
@@ -215,8 +221,8 @@ fn check_comparisons(workspace: &Workspace, packages: &str) -> Result<Outcome> {
 
 /// Packs the crates that are published.
 fn package(workspace: &Workspace, options: &str) -> Result<Outcome> {
-    let rigs =
-        "bench cluster-sim fuzz processes protocol-sim replica-test-support scripts virtual-os";
+    let rigs = "bench cluster-sim fuzz mutation processes protocol-sim replica-test-support \
+                scripts virtual-os";
     let excluded = rigs.replace(' ', " --exclude ");
     cargo(workspace, &format!("package --workspace {options} --exclude {excluded}"))
 }

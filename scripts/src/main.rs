@@ -3,6 +3,7 @@
 
 mod ci;
 mod fuzz;
+mod mutants;
 mod passthrough;
 mod tidy;
 mod workspace;

@@ -2,15 +2,15 @@
 //! its status. Those programs have their own help.
 
 use std::ffi::{OsStr, OsString};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 
-use crate::workspace::{Workspace, exit_code, status};
+use crate::mutants::MutatedCopy;
+use crate::workspace::{Workspace, exit_code, status, target_folder};
 
-/// The arguments of cargo that give both simulators one optimised build.
-pub(crate) const SIMULATORS: &str =
-    "--profile simulate -p protocol-sim -p cluster-sim --features protocol-sim/mutants";
+/// The arguments of cargo that give both simulators one optimised build, of the [`MutatedCopy`].
+pub(crate) const SIMULATORS: &str = "--profile simulate -p protocol-sim -p cluster-sim";
 
 /// Name of the command, its help, and the program that it starts.
 type Passthrough = (&'static str, &'static str, Program);
@@ -125,7 +125,8 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     };
     let mut command = match program {
         Program::Simulator => {
-            build(workspace, &format!("{SIMULATORS} --bin {name}"))?;
+            let copy = MutatedCopy::of(workspace)?;
+            build(&mut copy.cargo("build", &format!("{SIMULATORS} --bin {name}")))?;
             workspace.command(&built(&format!("simulate/{name}"))?, &[])
         }
         Program::Bench => {
@@ -135,7 +136,8 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
         Program::Processes => {
             // With an example among the targets, cargo selects the same features as for
             // `cargo test --workspace`, so nothing is compiled twice.
-            build(workspace, "--workspace --bin processes --example counter")?;
+            let targets = "--workspace --bin processes --example counter";
+            build(workspace.command("cargo", &["build"]).args(targets.split(' ')))?;
             let mut command = workspace.command(&built("debug/processes")?, &[name]);
             // As `cargo run` sets it.
             command.env("CARGO_MANIFEST_DIR", workspace.root().join("cluster-tests/processes"));
@@ -154,17 +156,14 @@ fn find(mut name: &OsStr) -> Option<&'static Passthrough> {
     TABLE.iter().find(|(known, ..)| name == *known)
 }
 
-fn build(workspace: &Workspace, arguments: &str) -> Result<()> {
-    let built = status(workspace.command("cargo", &["build"]).args(arguments.split(' ')))?;
-    ensure!(built.success(), "`cargo build {arguments}` has failed");
+fn build(cargo: &mut Command) -> Result<()> {
+    ensure!(status(cargo)?.success(), "`cargo build` has failed");
     Ok(())
 }
 
-/// The full path of a file in the target folder, which holds this program too.
+/// The full path of a file in the target folder.
 fn built(file: &str) -> Result<String> {
-    let this = std::env::current_exe().context("cannot find this program")?;
-    let target = this.ancestors().nth(2).context("this program has no target folder")?;
-    Ok(target.join(file).display().to_string())
+    Ok(target_folder()?.join(file).display().to_string())
 }
 
 #[cfg(test)]

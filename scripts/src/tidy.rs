@@ -5,6 +5,7 @@ mod fence;
 mod layers;
 mod links;
 mod manifest;
+mod mutants;
 mod rules;
 mod rust_source;
 mod shell_blocks;
@@ -18,6 +19,7 @@ use anyhow::Result;
 
 use crate::workspace::Workspace;
 use tree::Tree;
+pub(crate) use tree::list_files;
 
 /// A violation of a rule.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +47,7 @@ impl Display for Finding {
 
 type Check = fn(&Tree) -> Vec<Finding>;
 
-const CHECKS: [(&str, Check); 7] = [
+const CHECKS: [(&str, Check); 8] = [
     ("crate edges", manifest::check),
     ("module layers", layers::check),
     ("determinism fence", fence::check),
@@ -53,6 +55,7 @@ const CHECKS: [(&str, Check); 7] = [
     ("links", links::check),
     ("shell blocks", shell_blocks::check),
     ("test switches", switches::check),
+    ("mutants", mutants::check),
 ];
 
 /// Prints all findings, and a summary for each check.

@@ -51,6 +51,12 @@ impl Workspace {
     }
 }
 
+/// The target folder, which holds this program too.
+pub(crate) fn target_folder() -> Result<PathBuf> {
+    let this = env::current_exe().context("cannot find this program")?;
+    Ok(this.ancestors().nth(2).context("this program has no target folder")?.to_owned())
+}
+
 /// Runs a command and shows its output.
 ///
 /// # Errors

@@ -35,10 +35,10 @@ mod storm;
 mod users;
 mod warnings;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::Parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use protocol::Rule;
+use mutation::Mutant;
 
 use crate::cluster::Mode;
 use crate::run::Run;
@@ -66,17 +66,12 @@ struct Arguments {
     /// Also prints the logs of all nodes, with this filter. `request=debug` shows the requests.
     #[arg(long, requires = "seed", num_args = 0..=1, default_missing_value = "info")]
     trace: Option<String>,
-    /// Switches a rule of the protocol off.
-    #[arg(long, value_parser = rule)]
-    without: Option<Rule>,
-    /// Checks that the scenarios notice each rule that is switched off.
+    /// Breaks a rule: activates this mutant of cluster-tests/mutation/mutants.toml.
+    #[arg(long, value_parser = Mutant::named)]
+    without: Option<Mutant>,
+    /// Checks that the scenarios catch their mutants.
     #[arg(long, exclusive = true)]
     mutants: bool,
-}
-
-fn rule(name: &str) -> Result<Rule> {
-    let rule = Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name);
-    rule.context("there is no such rule; see crates/internal/protocol/src/rules.rs")
 }
 
 /// The program.

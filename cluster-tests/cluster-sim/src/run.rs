@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::Result;
-use protocol::{Rule, Rules};
+use mutation::Mutant;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
@@ -25,14 +25,16 @@ pub(crate) struct Run {
     pub(crate) scenario: Scenario,
     pub(crate) mode: Mode,
     pub(crate) seed: u64,
-    pub(crate) without: Option<Rule>,
+    pub(crate) without: Option<Mutant>,
 }
 
 impl Run {
     /// Everything that it prints follows from the run, except the last line with the times.
     pub(crate) fn simulate(self, trace: Option<&str>) -> Result<()> {
         prepare_process()?;
-        self.without.into_iter().for_each(Rules::switch_off_by_default);
+        if let Some(mutant) = self.without {
+            mutant.activate();
+        }
         let folder = tempfile::tempdir()?;
         // Paths appear in logs, and must be the same in each run.
         std::env::set_current_dir(&folder)?;
@@ -59,7 +61,7 @@ impl Run {
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} --mode {} --seed {}", self.scenario.name, self.mode, self.seed)?;
-        self.without.map_or(Ok(()), |rule| write!(f, " --without {rule:?}"))
+        self.without.map_or(Ok(()), |mutant| write!(f, " --without {}", mutant.name))
     }
 }
 

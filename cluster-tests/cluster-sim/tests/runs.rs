@@ -39,6 +39,7 @@ fn a_seed_repeats_a_run_to_the_last_datagram() {
 }
 
 #[test]
+#[ignore = "needs the mutants; `cargo x ci --tests` runs it"]
 fn a_violation_fails_and_names_its_run() {
     let output = simulate("logs-too-old --mode all-to-all --from 3 --without LogsExpire");
     let printed = String::from_utf8_lossy(&output.stdout);

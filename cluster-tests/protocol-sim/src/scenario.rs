@@ -1,7 +1,6 @@
-//! The parameters of a run: size, length, faults, rules.
+//! The parameters of a run: size, length, faults.
 
 use clap::ValueEnum;
-use protocol::Rules;
 
 use crate::fault::FaultKind;
 
@@ -39,8 +38,6 @@ pub struct Scenario {
     pub storm_ms: u64,
     /// Faults that a seed may draw.
     pub faults: Vec<FaultKind>,
-    /// The protocol rules in force: all, unless a test disables one.
-    pub rules: Rules,
     /// True if nodes repeat a request only after a barrier, as they do over QUIC (rule B7).
     pub barriers: bool,
     /// True to record a trace of all events.
@@ -57,7 +54,6 @@ impl Default for Scenario {
             requests_per_second: 50,
             storm_ms: 60_000,
             faults: FaultKind::possible(Views::Fixed),
-            rules: Rules::default(),
             barriers: false,
             trace: false,
         }

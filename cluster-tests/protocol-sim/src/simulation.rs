@@ -170,7 +170,6 @@ impl Simulation {
                 (true, false) => 2 * rng.usize(40_000..120_000),
             },
             user_limit: users::limit(seed),
-            rules: scenario.rules,
             session_events: true,
             has_reliable_lanes: scenario.barriers,
             ..Options::new(Incarnation(0), "".into())
@@ -195,7 +194,7 @@ impl Simulation {
             network,
             settings,
             scenario: scenario.clone(),
-            log: ViewLog::new(Slot::COUNT / shards, scenario.rules),
+            log: ViewLog::new(Slot::COUNT / shards),
             detector,
             coverage: Coverage::default(),
             handling_later_ack: false,

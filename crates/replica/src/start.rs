@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use membership_machine::LocalNode;
 use parking_lot::Mutex;
-use protocol::{Node, Options, Rules};
+use protocol::{Node, Options};
 use session::{Incarnation, Time, TokenKeys};
 use tokio::sync::{mpsc, watch};
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
@@ -256,7 +256,6 @@ fn options(
         user_limit: config.session().user_limit(),
         session_events: false,
         limits: config.session().limits,
-        rules: Rules::default(),
     })
 }
 

@@ -8,13 +8,14 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 24] = [
+const EDGES: [(&str, &[&str]); 25] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &[]),
     ("membership-machine", &["session", "protocol"]),
     ("membership", &["session", "protocol", "membership-machine"]),
-    ("protocol-sim", &["session", "protocol"]),
+    ("mutation", &[]),
+    ("protocol-sim", &["session", "protocol", "mutation"]),
     ("keyspace", &["session", "protocol"]),
     (
         "replica",
@@ -49,7 +50,10 @@ const EDGES: [(&str, &[&str]); 24] = [
         ],
     ),
     ("virtual-os", &[]),
-    ("cluster-sim", &["protocol", "replica", "service", "transport", "support", "virtual-os"]),
+    (
+        "cluster-sim",
+        &["protocol", "replica", "service", "transport", "support", "virtual-os", "mutation"],
+    ),
     ("rust-apps", &[]),
     ("support", &[]),
     ("bench", &["session", "protocol", "protocol-sim", "replica", "virtual-os"]),

@@ -1,5 +1,5 @@
-//! Checks that only test programs enable test features: those that break a rule on purpose, or
-//! allow forged input.
+//! Checks that only test programs enable test features: those that allow forged input or a
+//! simulated network.
 
 use toml::{Table, Value};
 
@@ -7,7 +7,7 @@ use super::Finding;
 use super::manifest::{dependencies, parse_all};
 use super::tree::{File, Tree};
 
-const SWITCHES: [&str; 3] = ["mutants", "hostile-testing", "simulation"];
+const SWITCHES: [&str; 2] = ["hostile-testing", "simulation"];
 
 /// Packages that contain only tests.
 const TESTS: [&str; 3] =
@@ -74,20 +74,22 @@ mod tests {
 
     #[test]
     fn a_test_feature_in_a_shipped_package_is_found() {
-        let dependency = "[dependencies]\nsim = { workspace = true, features = [\"mutants\"] }\n";
+        let dependency =
+            "[dependencies]\nsim = { workspace = true, features = [\"simulation\"] }\n";
         assert_eq!(findings("crates/node/Cargo.toml", dependency), 1);
         assert_eq!(findings("cluster-tests/processes/Cargo.toml", dependency), 0);
-        let default = "[features]\ndefault = [\"protocol/mutants\"]\n";
+        let default = "[features]\ndefault = [\"transport/simulation\"]\n";
         assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", default), 1);
-        let shared = "[workspace.dependencies]\nsim = { path = \"a\", features = [\"mutants\"] }\n";
+        let shared =
+            "[workspace.dependencies]\nsim = { path = \"a\", features = [\"simulation\"] }\n";
         assert_eq!(findings("Cargo.toml", shared), 1);
     }
 
     #[test]
     fn a_test_feature_may_enable_the_same_feature_of_a_dependency() {
-        let features = "[features]\nmutants = [\"protocol/mutants\"]\n";
+        let features = "[features]\nsimulation = [\"transport/simulation\"]\n";
         assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", features), 0);
-        let tests = "[dev-dependencies]\nsim = { path = \"a\", features = [\"mutants\"] }\n";
+        let tests = "[dev-dependencies]\nsim = { path = \"a\", features = [\"simulation\"] }\n";
         assert_eq!(findings("cluster-tests/protocol-sim/Cargo.toml", tests), 0);
     }
 }

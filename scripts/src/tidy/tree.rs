@@ -30,7 +30,7 @@ impl Tree {
     /// # Errors
     /// Returns an error if `root` cannot be listed or a file cannot be read or split into tokens.
     pub(crate) fn load(root: &Path) -> Result<Self> {
-        let mut paths = if root.join(".git").exists() { list_git(root)? } else { list_all(root)? };
+        let mut paths = list_files(root)?;
         paths.sort();
         let mut files = Vec::new();
         for path in paths {
@@ -87,6 +87,11 @@ impl File {
     pub(crate) fn numbered(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..).zip(self.text.lines())
     }
+}
+
+/// The files that git tracks or would track, relative to `root`.
+pub(crate) fn list_files(root: &Path) -> Result<Vec<String>> {
+    if root.join(".git").exists() { list_git(root) } else { list_all(root) }
 }
 
 fn list_git(root: &Path) -> Result<Vec<String>> {

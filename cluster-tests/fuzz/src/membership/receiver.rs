@@ -10,7 +10,7 @@ use membership_machine::{
 };
 use protocol::limits::RETURN_WITHIN_MS;
 use protocol::wire::WIRE_VERSION;
-use protocol::{Copies, MemberName, MembershipCommand, MembershipState, Node, Options, Rules};
+use protocol::{Copies, MemberName, MembershipCommand, MembershipState, Node, Options};
 use protocol::{View, neighbours};
 use session::{Incarnation, SessionLimits, Slot, Time};
 
@@ -34,7 +34,7 @@ pub(super) fn state() -> MembershipState {
 }
 
 fn begin() -> MembershipState {
-    let mut state = MembershipState::new(Slot::COUNT / SHARDS, Rules::default());
+    let mut state = MembershipState::new(Slot::COUNT / SHARDS);
     let begin =
         MembershipCommand::Begin { generation: 1, copies: Copies::All, protocol: WIRE_VERSION };
     let join = |name: &str| MembershipCommand::Join {
@@ -175,6 +175,5 @@ fn options(incarnation: Incarnation) -> Options {
         return_within_ms: RETURN_WITHIN_MS,
         bytes_max: 100_000,
         limits: SessionLimits::default(),
-        rules: Rules::default(),
     }
 }

@@ -167,9 +167,9 @@ fn snapshot_without_others(
 /// A valid snapshot of three members.
 #[cfg(test)]
 pub(super) fn snapshot() -> ClusterSnapshot {
-    use protocol::{MembershipState, Rules};
+    use protocol::MembershipState;
 
-    let mut state = MembershipState::new(16, Rules::default());
+    let mut state = MembershipState::new(16);
     let join = |name: &str| MembershipCommand::Join {
         name: name.into(),
         address: "127.0.0.1:7001".into(),

@@ -1,6 +1,6 @@
 //! Refresh tokens: exchanges, lost responses, and replays of stolen tokens.
 
-use protocol::{Ack, Lifecycle, Rule};
+use protocol::{Ack, Lifecycle};
 use session::reserved::REFRESH_TOKEN;
 use session::{
     Edit, EndReason, RefreshSecret, RefreshVerdict, Session, SessionKey, StoredRefreshToken,
@@ -77,10 +77,7 @@ impl Simulation {
             self.done(id);
             return Ok(());
         };
-        let mut verdict = stored.verify(&token.secret, clock.to_cluster(now), GRACE_MS);
-        if verdict == RefreshVerdict::Reused && self.scenario.rules.off(Rule::OneSuccessor) {
-            verdict = RefreshVerdict::Again(token.secret);
-        }
+        let verdict = stored.verify(&token.secret, clock.to_cluster(now), GRACE_MS);
         self.check_verdict(host, request, token, &verdict)?;
         match verdict {
             RefreshVerdict::Again(next) => {

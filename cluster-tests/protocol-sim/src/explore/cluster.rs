@@ -93,7 +93,7 @@ impl Cluster {
     /// A cluster without running processes.
     pub(super) fn empty(plan: &Plan) -> Self {
         let mut log = Log {
-            membership_state: MembershipState::new(SLOTS, plan.rules),
+            membership_state: MembershipState::new(SLOTS),
             views: vec![View::fixed(names(plan.hosts), plan.copies)],
             decided: 0,
         };
@@ -173,7 +173,6 @@ impl Cluster {
         let options = Options {
             shards: Slot::COUNT / SLOTS,
             outbox_sessions_max: 1_000,
-            rules: plan.rules,
             ..Options::new(incarnation, name)
         };
         let node = Node::new(options, view.clone(), self.now);

@@ -1,6 +1,6 @@
 //! The scenario of an exploration: a small cluster, its membership changes, and the events allowed.
 
-use protocol::{Ack, Copies, MemberName, Placement, Rules, View};
+use protocol::{Ack, Copies, MemberName, Placement, View};
 use session::Slot;
 
 /// Slots of the explored shard: the slot of the session, and one more.
@@ -67,8 +67,6 @@ pub struct Plan {
     pub in_flight_max: usize,
     /// Default for the maximum number of events.
     pub depth: usize,
-    /// The protocol rules in force.
-    pub rules: Rules,
 }
 
 const DEFAULT_BUDGET: EventBudget = EventBudget {
@@ -99,7 +97,6 @@ impl Plan {
             budget: DEFAULT_BUDGET,
             in_flight_max: 6,
             depth: if nodes > 2 { 6 } else { 8 },
-            rules: Rules::default(),
         };
         let mut plans = vec![
             Self {

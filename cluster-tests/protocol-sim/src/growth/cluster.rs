@@ -10,7 +10,7 @@ use protocol::limits::{
 use protocol::wire::Frame;
 use protocol::{
     Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName, MembershipCommand,
-    MembershipState, Node, Options, Rules, Transmit, View, Zone, neighbours,
+    MembershipState, Node, Options, Transmit, View, Zone, neighbours,
 };
 use session::{Incarnation, SessionKey, Slot, Time};
 
@@ -283,7 +283,7 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
 
 /// The view after all members have joined and the transition has ended.
 fn view(members: usize, copies: Copies) -> View {
-    let mut state = MembershipState::new(Slot::COUNT, Rules::default());
+    let mut state = MembershipState::new(Slot::COUNT);
     let decide = |state: &mut MembershipState, command: MembershipCommand| {
         let done = state.apply(state.view().epoch + 1, &command);
         debug_assert!(done.is_ok(), "{done:?}");

@@ -6,8 +6,7 @@ use std::rc::Rc;
 
 use protocol::wire::WIRE_VERSION;
 use protocol::{
-    CommandError, Copies, MemberName, MembershipCommand, MembershipState, Placement, Rules, View,
-    Zone,
+    CommandError, Copies, MemberName, MembershipCommand, MembershipState, Placement, View, Zone,
 };
 use session::{Incarnation, Slot};
 
@@ -37,8 +36,8 @@ pub(crate) struct ViewLog {
 }
 
 impl ViewLog {
-    pub(crate) fn new(slots: u16, rules: Rules) -> Self {
-        let membership_state = MembershipState::new(slots, rules);
+    pub(crate) fn new(slots: u16) -> Self {
+        let membership_state = MembershipState::new(slots);
         let newest = Rc::new(CommittedView {
             view: membership_state.view().clone(),
             placement: Placement::new(membership_state.view(), 0, slots),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{Layout, Rule, Rules};
+use protocol::Layout;
 
 use crate::knowledge::Knowledge;
 use crate::output::{Action, Output};
@@ -41,5 +41,4 @@ fn awaits_second_member(known: &Knowledge, since: Duration) -> bool {
     layout.map(Layout::owners_per_slot) == Some(1)
         && known.now() < since + SECOND_MEMBER_WAIT
         && !known.observed.connections.is_empty()
-        && !Rules::default().off(Rule::FirstMemberWaits)
 }

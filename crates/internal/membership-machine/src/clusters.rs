@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::EPOCHS_AHEAD_MAX;
-use protocol::{MemberName, Rule, Rules, View};
+use protocol::{MemberName, View};
 use session::Time;
 
 /// How long a node waits for a leader, or for nodes that start with it, in milliseconds. Several
@@ -102,14 +102,11 @@ impl Surroundings<'_> {
     /// The next step of this node.
     #[must_use]
     pub(crate) fn decide(&self) -> ClusterStep {
-        let rules = Rules::default();
         if self.awaits_moved_member() {
             return ClusterStep::Stay;
         }
         // Rule follow-higher-generation (G4).
-        let not_smaller = self
-            .higher_views()
-            .filter(|view| self.size(view) >= self.outside(view) || rules.off(Rule::LargerStays));
+        let not_smaller = self.higher_views().filter(|view| self.size(view) >= self.outside(view));
         if let Some(view) = not_smaller.max_by_key(|view| (self.size(view), view.generation)) {
             return ClusterStep::Follow(view.generation);
         }
@@ -119,12 +116,10 @@ impl Surroundings<'_> {
         // Rule larger-cluster-supersedes (G5).
         let supersedes = self.leads
             && self.outranked_ms >= SUPERSEDE_AFTER_MS
-            && self.higher_views().next().is_some()
-            && !rules.off(Rule::LargerSupersedes);
+            && self.higher_views().next().is_some();
         // Rule recover-without-leader (G2).
         let recovers = self.stuck_ms >= RECOVER_AFTER_MS
-            && (self.leads || self.is_first() && !self.has_leader_out_of_reach())
-            && !rules.off(Rule::StuckRecovers);
+            && (self.leads || self.is_first() && !self.has_leader_out_of_reach());
         if !supersedes && !recovers {
             ClusterStep::Stay
         } else if self.is_member && (!self.needs_majority || self.reaches_majority()) {

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use protocol::MemberName;
 use protocol::persistence::Unrestored;
-use protocol::{MemberName, Rule, Rules};
 
 use crate::clusters::RECOVER_AFTER_MS;
 use crate::inputs::{Stage, TICK, millis};
@@ -116,12 +116,11 @@ impl Founding {
         has_sessions: bool,
         is_name_in_use: bool,
     ) -> Result<(), Obstacle> {
-        let takes_turns = !Rules::default().off(Rule::LowestFounds);
         let reached = known.reached_nodes();
         if known.stage == Stage::Leaving {
             return Err(Obstacle::Stopping);
         }
-        if takes_turns && reached.values().any(|node| node.generation.is_some()) {
+        if reached.values().any(|node| node.generation.is_some()) {
             return Err(Obstacle::ClusterInReach);
         }
 
@@ -164,7 +163,7 @@ impl Founding {
         if self.searched_ms < search_ms(known, &reached) {
             return Err(Obstacle::Searching);
         }
-        if takes_turns && self.defers_to_lower_name(known, &reached) {
+        if self.defers_to_lower_name(known, &reached) {
             return Err(Obstacle::LowerName);
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
-use protocol::{Member, MemberName, Rule, Rules, View};
+use protocol::{Member, MemberName, View};
 use session::Incarnation;
 
 use crate::clusters::ReachedNode;
@@ -86,7 +86,7 @@ impl Knowledge {
     pub(crate) fn retired_incarnation(&self) -> Option<Incarnation> {
         let own = self.own_entry()?;
         let is_usable = self.shard_view.is_usable(own, &self.local.address, self.is_stopping());
-        own.incarnation.filter(|_| !is_usable && !Rules::default().off(Rule::IncarnationGivenUp))
+        own.incarnation.filter(|_| !is_usable)
     }
 
     fn own_entry(&self) -> Option<&Member> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::{Copies, MembershipCommand, MembershipState, Rule, Rules, View};
+use protocol::{Copies, MembershipCommand, MembershipState, View};
 use session::{Incarnation, Slot, Time};
 
 use crate::clusters::{index_max, next_generation};
@@ -27,19 +27,17 @@ impl NewGroup {
     /// Chooses the generation. `logged_epoch` is that of the last view in the log of sessions.
     // Rule generation-is-unique (G3).
     pub fn into_state(self, logged_epoch: Option<u64>, random: u64, now: Time) -> MembershipState {
-        let rules = Rules::default();
         // The members are new writers of the sessions that their logs restore.
         let logged_epoch = logged_epoch.filter(|epoch| *epoch <= index_max(now)).unwrap_or(0);
-        let random = if rules.off(Rule::RandomGeneration) { 0 } else { random };
         let generation = next_generation(self.highest.max(logged_epoch), random, now);
         let slots = Slot::COUNT;
         let (mut state, command) = match self.origin {
             Origin::Founding { copies, wire_version } => (
-                MembershipState::new(slots, rules),
+                MembershipState::new(slots),
                 MembershipCommand::Begin { generation, copies, protocol: wire_version },
             ),
             Origin::Recovery { view, survivors } => (
-                MembershipState::of_view(view, slots, rules),
+                MembershipState::of_view(view, slots),
                 MembershipCommand::Recover { generation, survivors },
             ),
         };

@@ -1,7 +1,7 @@
 //! Commands and states for the tests of this crate.
 
 use protocol::wire::WIRE_VERSION;
-use protocol::{Copies, MembershipCommand, MembershipState, Rules};
+use protocol::{Copies, MembershipCommand, MembershipState};
 
 /// The command that begins the first generation.
 pub(crate) const fn begin_command(copies: Copies) -> MembershipCommand {
@@ -21,7 +21,7 @@ pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
 
 /// The state after these commands, with log indexes from 1 on.
 pub(crate) fn state_after(slots: u16, commands: &[MembershipCommand]) -> MembershipState {
-    let mut state = MembershipState::new(slots, Rules::default());
+    let mut state = MembershipState::new(slots);
     for (command, index) in commands.iter().zip(1..) {
         state.apply(index, command).unwrap();
     }

@@ -19,7 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 use openraft::{CommittedLeaderId, EntryPayload, Membership, StoredMembership};
 use protocol::persistence::{KnownProcesses, LogReport, ProcessList, Unrestored};
 use protocol::wire::{VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN};
-use protocol::{CommandError, Copies, MembershipCommand, MembershipState, Rules};
+use protocol::{CommandError, Copies, MembershipCommand, MembershipState};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use session::{Incarnation, Slot};
@@ -93,7 +93,7 @@ fn commands() -> Vec<MembershipCommand> {
 
 /// During a transition, with losses.
 fn membership_state() -> MembershipState {
-    let mut membership_state = MembershipState::new(16, Rules::default());
+    let mut membership_state = MembershipState::new(16);
     for (command, index) in commands().iter().zip(1..) {
         // Some commands are refused here.
         let _ = membership_state.apply(index, command);

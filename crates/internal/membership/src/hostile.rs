@@ -4,7 +4,7 @@
 use membership_machine::{RaftGroup, RaftId};
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use protocol::{MembershipCommand, MembershipState, Rules};
+use protocol::{MembershipCommand, MembershipState};
 
 use crate::raft_types::{SnapshotMeta, Vote};
 use crate::voter::requests;
@@ -44,7 +44,7 @@ impl ForgedRequest {
             Self::Snapshot => RaftRequest::Snapshot {
                 vote,
                 meta: SnapshotMeta::default(),
-                membership_state: Box::new(MembershipState::new(0, Rules::default())),
+                membership_state: Box::new(MembershipState::new(0)),
             },
         };
         wire::encode(&(RequestHeader { group, from, to }, request))

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use openraft::EntryPayload;
-use protocol::{MemberName, MembershipState, Rules, View, codec};
+use protocol::{MemberName, MembershipState, View, codec};
 use redb::backends::InMemoryBackend;
 use redb::{
     Builder, ReadableDatabase as _, ReadableTable as _, StorageBackend as _, TableDefinition,
@@ -47,7 +47,7 @@ fn last_view(bytes: &[u8], name: &MemberName) -> Result<Option<View>, ReadLogErr
             let (meta, state): (SnapshotMeta, MembershipState) = decode(snapshot.value())?;
             (meta.last_log_id.map(|id| id.index), state)
         }
-        None => (None, MembershipState::new(Slot::COUNT, Rules::default())),
+        None => (None, MembershipState::new(Slot::COUNT)),
     };
     let committed = match records.get("committed")? {
         Some(committed) => decode::<Option<LogId>>(committed.value())?.map(|id| id.index),

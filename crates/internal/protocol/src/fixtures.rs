@@ -8,7 +8,6 @@ use session::{
 use crate::ack::Ack;
 use crate::membership::{Copies, Layout, Member, View};
 use crate::message::{Commit, Lifecycle};
-use crate::rules::Rules;
 use crate::store::Store;
 
 /// The time in tests: early 2027.
@@ -24,7 +23,7 @@ pub(crate) fn key(slot: u16, number: u32) -> SessionKey {
 
 /// An empty store for all slots.
 pub(crate) fn store() -> Store {
-    Store::new(0, Slot::COUNT, 7, Rules::default())
+    Store::new(0, Slot::COUNT, 7)
 }
 
 /// A session that `incarnation` created at `at`, with a lifetime of one hour and an idle timeout of

@@ -6,7 +6,6 @@ use session::Slot;
 
 use crate::cluster::Cluster;
 use crate::outbox::Outbox;
-use crate::rules::Rule;
 use crate::store::Store;
 
 /// What a leaving node still has to hand over. All fields are zero when it is done.
@@ -49,26 +48,19 @@ impl HandoffProgress {
 // force, so all new owners have caught up with it (V7), and they have everything that it
 // stamped since.
 pub(crate) fn droppable_slots(cluster: &Cluster, store: &Store, outbox: &Outbox) -> BTreeSet<Slot> {
-    let Cluster { local, rules, ref view, ref placement, .. } = *cluster;
+    let Cluster { local, ref view, ref placement, .. } = *cluster;
     // A member that is in no layout yet is about to own slots.
     let is_waiting = placement.newcomers().contains(&local)
         && !view.is_leaving(local)
         && placement.slots().all(|slot| !placement.is_owner(slot, local));
-    if view.is_fixed() || is_waiting {
+    if view.is_fixed() || is_waiting || placement.owns_all(local) {
         return BTreeSet::new();
     }
-    let early = rules.off(Rule::DropAfterFinish);
-    if placement.owns_all(local) && !early {
-        return BTreeSet::new();
-    }
-    let owned = |slot: Slot| match view.layouts.len().checked_sub(1) {
-        Some(newest) if early => placement.is_owner_in(newest, slot, local),
-        Some(_) | None => placement.is_owner(slot, local),
-    };
-    let clean = |slot: Slot| rules.off(Rule::DropWhenClean) || outbox.is_slot_clean(slot);
     // After a forced recovery, this node may be the only member, and leaving. Then no other
     // node has its data.
     let has_owner = |slot| placement.owners(slot).any(|owner| view.contains(owner));
-    let can_drop = |slot: &Slot| !owned(*slot) && has_owner(*slot) && clean(*slot);
+    let can_drop = |slot: &Slot| {
+        !placement.is_owner(*slot, local) && has_owner(*slot) && outbox.is_slot_clean(*slot)
+    };
     store.filled_slots().filter(can_drop).collect()
 }

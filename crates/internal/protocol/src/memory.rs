@@ -13,7 +13,6 @@ use crate::limits::{
 };
 use crate::message::MemoryPressure;
 use crate::outbox::Outbox;
-use crate::rules::{Rule, Rules};
 use crate::store::Store;
 use crate::users::expires_at;
 
@@ -21,7 +20,6 @@ use crate::users::expires_at;
 #[derive(Clone, Hash)]
 pub(crate) struct Memory {
     bytes_max: usize,
-    rules: Rules,
     /// Peers that are short of memory.
     peers: BTreeMap<Incarnation, PeerPressure>,
 }
@@ -51,8 +49,8 @@ impl PeerPressure {
 }
 
 impl Memory {
-    pub(crate) const fn new(bytes_max: usize, rules: Rules) -> Self {
-        Self { bytes_max, rules, peers: BTreeMap::new() }
+    pub(crate) const fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, peers: BTreeMap::new() }
     }
 
     pub(crate) const fn set_limit(&mut self, bytes_max: usize) {
@@ -87,7 +85,7 @@ impl Memory {
             let pressure = self.peers.entry(peer).or_insert(first);
             pressure.memory_pressure = memory_pressure;
             pressure.at = now;
-        } else if !self.rules.off(Rule::PressureCleared) {
+        } else {
             self.peers.remove(&peer);
         }
     }
@@ -112,8 +110,7 @@ impl Memory {
             now.plus(EVICTED_KEPT_MS)
         } else if let Some(expiry) = expires_at(session) {
             // Rule tombstone-until-expiry (T6).
-            let is_off = self.rules.off(Rule::TombstoneOutlastsExpiry);
-            if is_off { now } else { expiry.max(now) }.plus(EXPIRED_KEPT_MS)
+            expiry.max(now).plus(EXPIRED_KEPT_MS)
         } else if !self.has_many_tombstones(store) {
             return tombstone;
         } else if session.header.is_record() {
@@ -204,11 +201,6 @@ impl Memory {
         slot: Slot,
         now: Time,
     ) -> bool {
-        if self.rules.off(Rule::EvictsFromAllSlots)
-            && cluster.placement.owners(slot).next() != Some(cluster.local)
-        {
-            return false;
-        }
         let needs_eviction =
             |owner| self.peers.get(&owner).is_some_and(|peer| peer.needs_eviction(now));
         cluster.is_authoritative_in(slot)

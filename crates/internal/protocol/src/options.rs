@@ -8,7 +8,6 @@ use crate::limits::{
     OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS,
 };
 use crate::membership::MemberName;
-use crate::rules::Rules;
 
 /// Limit for the sessions of one user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -64,8 +63,6 @@ pub struct Options {
     pub session_events: bool,
     /// Limits of a single session.
     pub limits: SessionLimits,
-    /// Active rules: all, unless a test switches one off.
-    pub rules: Rules,
 }
 
 impl Options {
@@ -92,7 +89,6 @@ impl Options {
             user_limit: None,
             session_events: false,
             limits: SessionLimits::default(),
-            rules: Rules::default(),
         }
     }
 

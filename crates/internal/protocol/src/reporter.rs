@@ -7,7 +7,6 @@ use session::{Delta, DeltaBody, EncodedValue, Incarnation, Session, SessionKey, 
 
 use crate::cluster::Cluster;
 use crate::limits::{EVENTS_HELD_MAX, EVENTS_HELD_MS};
-use crate::rules::Rule;
 use crate::session_events::{SessionChange, SessionDetails, SessionEvent};
 use crate::store::{StateRef, Store};
 use crate::unavailable::OutsideHolders;
@@ -61,8 +60,8 @@ impl Reporter {
         let session = store.session(key)?;
         let created = session.header.created.hlc.time();
         let is_recent = created.plus(EVENTS_HELD_MS) > cluster.clock_state.to_cluster(now);
-        let is_new = is_recent
-            || cluster.is_authoritative_for(key) && !outside_holders.awaits_logs(cluster.rules);
+        let is_new =
+            is_recent || cluster.is_authoritative_for(key) && !outside_holders.awaits_logs();
         is_new.then(|| SessionEvent::of(key, SessionChange::Created, session))
     }
 
@@ -123,7 +122,7 @@ impl Reporter {
         while self.held.front().is_some_and(|held| now.since(held.noticed) > EVENTS_HELD_MS) {
             self.held.pop_front();
         }
-        if !std::mem::take(&mut self.are_due) || cluster.rules.off(Rule::EventsReportedAgain) {
+        if !std::mem::take(&mut self.are_due) {
             return Vec::new();
         }
         let (due, held): (VecDeque<_>, _) =

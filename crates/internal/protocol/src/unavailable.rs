@@ -29,7 +29,6 @@ use crate::limits::MERGING_MEMBERS_MS;
 use crate::liveness::ClockState;
 use crate::membership::{MemberName, View};
 use crate::persistence::Unrestored;
-use crate::rules::{Rule, Rules};
 
 /// Why a node cannot answer a request now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -176,18 +175,17 @@ impl OutsideHolders {
         cluster: &Cluster,
         now: Time,
     ) -> Option<UnavailableReason> {
-        let rules = cluster.rules;
         let other_cluster =
             (now < self.other_cluster_until).then_some(UnavailableReason::OtherCluster);
         let majority = self.is_minority.then_some(UnavailableReason::OtherCluster);
-        let awaited_logs = self.awaits_logs(rules).then_some(UnavailableReason::Logs);
+        let awaited_logs = self.awaits_logs().then_some(UnavailableReason::Logs);
         let needed_logs =
             (self.unrestored == Unrestored::Needed).then_some(UnavailableReason::Logs);
         match claim {
             Claim::Expired => unreliable_clock(cluster),
             Claim::SessionLost => silent_member(cluster, now)
                 .or(awaited_logs)
-                .or_else(|| other_cluster.filter(|_| !rules.off(Rule::OtherClusterAwaited)))
+                .or(other_cluster)
                 .or_else(|| self.absent_member(cluster, now, |_| true))
                 .or(majority),
             Claim::NoSuchSession => needed_logs,
@@ -218,8 +216,8 @@ impl OutsideHolders {
     }
 
     /// True while sessions are about to return from logs.
-    pub(crate) fn awaits_logs(&self, rules: Rules) -> bool {
-        self.unrestored >= Unrestored::Awaited && !rules.off(Rule::LogsAwaited)
+    pub(crate) fn awaits_logs(&self) -> bool {
+        self.unrestored >= Unrestored::Awaited
     }
 
     /// See [`Node::expired_absent`](crate::Node::expired_absent).

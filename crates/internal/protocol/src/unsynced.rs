@@ -9,7 +9,6 @@ use crate::limits::{ANSWERS_MAX, REPLACEMENTS_MAX};
 use crate::message::{Commit, Lifecycle, Message, Transmit};
 use crate::unavailable::UnavailableReason;
 
-use crate::rules::{Rule, Rules};
 use crate::store::Journal;
 use crate::users::is_exchange;
 
@@ -87,19 +86,14 @@ impl Unsynced {
         &mut self,
         fresh: &mut VecDeque<Event>,
         journal: &mut Journal,
-        rules: Rules,
     ) -> Option<Event> {
         while let Some(event) = fresh.pop_front() {
             let waits = match &event {
-                Event::Committed(ticket, _) => {
-                    self.tickets.remove(ticket).filter(|_| !rules.off(Rule::EndsSyncedFirst))
-                }
+                Event::Committed(ticket, _) => self.tickets.remove(ticket),
                 // A repeated logout finds the session ended, and succeeds without a commit.
-                Event::Opened(_, OpenOutcome::Ended(end)) => {
-                    (!rules.off(Rule::EndsSyncedFirst)).then(|| WithoutDisk::of_end(end.reason))
-                }
+                Event::Opened(_, OpenOutcome::Ended(end)) => Some(WithoutDisk::of_end(end.reason)),
                 Event::Synced(_) => {
-                    await_handover(journal, rules);
+                    await_handover(journal);
                     Some(WithoutDisk::Leaves)
                 }
                 Event::RangeRead(..)
@@ -132,15 +126,9 @@ impl Unsynced {
         fresh: &mut VecDeque<Transmit>,
         journal: &mut Journal,
         takes_over: bool,
-        rules: Rules,
     ) -> Option<Transmit> {
         while let Some(transmit) = fresh.pop_front() {
             let waits = match &transmit.envelope.message {
-                Message::Ack { .. } | Message::Forwarded { .. }
-                    if rules.off(Rule::EndsSyncedFirst) =>
-                {
-                    None
-                }
                 Message::Forwarded { request, outcome: Some(outcome) }
                     if confirms_end(outcome)
                         && !self.replacements.contains(&(transmit.to, *request)) =>
@@ -154,7 +142,7 @@ impl Unsynced {
                 },
                 Message::Compared { .. } => {
                     if takes_over {
-                        await_handover(journal, rules);
+                        await_handover(journal);
                     }
                     Some(WithoutDisk::Leaves)
                 }
@@ -197,10 +185,8 @@ impl Unsynced {
 
 /// The former owners are about to drop what this node has taken over, also from their logs.
 // Rule handover-synced-first (J8).
-fn await_handover(journal: &mut Journal, rules: Rules) {
-    if !rules.off(Rule::HandoverSyncedFirst) {
-        journal.await_all();
-    }
+fn await_handover(journal: &mut Journal) {
+    journal.await_all();
 }
 
 /// The first output, and whether it may leave as it is. A failing disk does not stop the node.

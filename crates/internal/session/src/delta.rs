@@ -94,8 +94,8 @@ impl Session {
         Ok(())
     }
 
-    /// Merges a fragment without checking its `base`. For [`Session::merge`], and for tests that
-    /// switch rule R3 off.
+    /// Merges a fragment without checking its `base`. The caller must know that this copy covers
+    /// the base (rule R3).
     pub fn merge_unchecked(&mut self, change: &SessionFragment) {
         self.join_attributes(&change.attributes, &change.version);
         self.last_access = self.last_access.max(change.last_access);

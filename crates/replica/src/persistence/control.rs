@@ -8,7 +8,7 @@ use protocol::limits::SERVED_INTERVAL_MS;
 use protocol::persistence::{
     ListId, LogReport, LogSummary, Observed, OwnLog, ProcessList, Processes, RestorePolicy,
 };
-use protocol::{MemberName, Rule, View};
+use protocol::{MemberName, View};
 use session::Time;
 
 use super::file::Unreadable;
@@ -140,7 +140,7 @@ impl LogControl {
         state.own.handle_view(view, now);
         let is_synced = state.own.summary().history == state.synced.history;
         self.changed.notify_one();
-        is_synced || state.is_busy_for(HANGS_AFTER) || self.policy.rules.off(Rule::ViewsSyncedFirst)
+        is_synced || state.is_busy_for(HANGS_AFTER)
     }
 
     /// True if one step of the writing thread has taken this long.

@@ -133,7 +133,6 @@ impl LogSettings {
             max_age_ms: self.max_age_ms,
             wait_ms,
             restores_without_all: self.restores_without_all,
-            rules: self.options.rules,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::persistence::LogReport;
 use protocol::wire::WIRE_VERSION;
-use protocol::{Copies, MembershipCommand, MembershipState, Rules, View};
+use protocol::{Copies, MembershipCommand, MembershipState, View};
 use session::{Incarnation, Time};
 
 use crate::inputs::millis;
@@ -203,7 +203,7 @@ impl Peer {
 
 /// A cluster whose members have caught up. The first one is its only voter.
 pub(crate) fn cluster(generation: u64, names: &[&str]) -> ClusterSnapshot {
-    let mut state = MembershipState::new(16, Rules::default());
+    let mut state = MembershipState::new(16);
     let begin =
         MembershipCommand::Begin { generation, copies: Copies::All, protocol: WIRE_VERSION };
     state.apply(generation, &begin).unwrap();
@@ -219,7 +219,7 @@ pub(crate) fn cluster(generation: u64, names: &[&str]) -> ClusterSnapshot {
 
 /// The snapshot after one more command.
 pub(crate) fn after(before: &ClusterSnapshot, command: &MembershipCommand) -> ClusterSnapshot {
-    let mut state = MembershipState::of_view(before.view.clone(), 16, Rules::default());
+    let mut state = MembershipState::of_view(before.view.clone(), 16);
     apply(&mut state, command);
     ClusterSnapshot { view: state.view().clone(), ..before.clone() }
 }

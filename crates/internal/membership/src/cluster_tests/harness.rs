@@ -10,7 +10,7 @@ use membership_machine::voters::{
 use membership_machine::{ClusterSnapshot, ProposeError, RaftGroup, RaftId, RaftNode, RaftStatus};
 use parking_lot::{Mutex, MutexGuard};
 use protocol::{
-    CommandError, Copies, Member, MemberName, MembershipCommand, MembershipState, Rules, View,
+    CommandError, Copies, Member, MemberName, MembershipCommand, MembershipState, View,
 };
 use tokio::task::AbortHandle;
 
@@ -140,7 +140,7 @@ impl TestCluster {
         let survivors = view.members.iter().filter(survives).filter_map(|it| it.incarnation);
         let recover =
             MembershipCommand::Recover { generation: RECOVERED, survivors: survivors.collect() };
-        let mut state = MembershipState::of_view(view.clone(), SETTINGS.slots, Rules::default());
+        let mut state = MembershipState::of_view(view.clone(), SETTINGS.slots);
         state.apply(RECOVERED, &recover).unwrap();
         let store = RaftStore::founding(raft_node(name), state);
         self.group = store.group;

@@ -6,7 +6,7 @@ use membership_machine::{RaftGroup, RaftId, RaftNode, RequestSender};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::{CommittedLeaderId, EntryPayload};
 use protocol::wire::WIRE_VERSION;
-use protocol::{MembershipCommand, MembershipState, Rules};
+use protocol::{MembershipCommand, MembershipState};
 
 use super::harness::{SETTINGS, TIME_LIMIT, TestCluster};
 use crate::fixtures::join_command;
@@ -93,7 +93,7 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
         let snapshot = RaftRequest::Snapshot {
             vote: Vote::new_committed(before + 10, RaftId(9)),
             meta: SnapshotMeta::default(),
-            membership_state: Box::new(MembershipState::new(16, Rules::default())),
+            membership_state: Box::new(MembershipState::new(16)),
         };
         [append(RaftId(9), vec![]), RaftRequest::Vote(VoteRequest::new(later, None)), snapshot]
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use protocol::{MembershipState, Rules, View};
+use protocol::{MembershipState, View};
 use tokio::sync::watch;
 
 use crate::raft_types::{
@@ -27,7 +27,7 @@ impl StateMachine {
     pub(crate) fn new(store: RaftStore, slots: u16, views: watch::Sender<Arc<View>>) -> Self {
         let state = store.snapshot().unwrap_or_else(|| Snapshot {
             meta: SnapshotMeta::default(),
-            membership_state: MembershipState::new(slots, Rules::default()),
+            membership_state: MembershipState::new(slots),
         });
         let machine = Self { store, state, views };
         machine.publish();
@@ -91,7 +91,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<MembershipState>, RaftStorageError> {
-        Ok(Box::new(MembershipState::new(0, Rules::default())))
+        Ok(Box::new(MembershipState::new(0)))
     }
 
     async fn install_snapshot(

@@ -6,7 +6,6 @@ use session::{Incarnation, Slot, Time};
 
 use crate::limits::SUSPECT_MS;
 use crate::membership::{MemberName, Placement, View};
-use crate::rules::{Rule, Rules};
 
 /// Catching up, under a fixed view and under an agreed one.
 ///
@@ -41,7 +40,6 @@ pub(crate) struct CatchUp {
     orphaned: BTreeMap<Slot, u64>,
     /// Epochs of layouts in which this node has reported that it is synced.
     reported: BTreeSet<u64>,
-    rules: Rules,
 }
 
 impl CatchUp {
@@ -50,7 +48,6 @@ impl CatchUp {
         started: Time,
         others: impl Iterator<Item = MemberName>,
         (first_slot, slots): (u16, u16),
-        rules: Rules,
     ) -> Self {
         Self {
             started,
@@ -62,7 +59,6 @@ impl CatchUp {
             caught_up: BTreeSet::new(),
             orphaned: BTreeMap::new(),
             reported: BTreeSet::new(),
-            rules,
         }
     }
 
@@ -165,14 +161,7 @@ impl CatchUp {
                     continue;
                 }
                 let (mut sources, epoch) = self.required_sources(view, placement, local, slot, age);
-                let compared = |incarnation: Incarnation| self.has_compared(incarnation, epoch);
-                let done = match self.rules.off(Rule::SyncFromAll) {
-                    false => sources.all(compared),
-                    true => {
-                        sources.next().is_none_or(|first| compared(first) || sources.any(compared))
-                    }
-                };
-                if done {
+                if sources.all(|source| self.has_compared(source, epoch)) {
                     self.caught_up.insert(caught_up);
                 }
             }
@@ -189,10 +178,10 @@ impl CatchUp {
         slot: Slot,
         age: usize,
     ) -> (impl Iterator<Item = Incarnation> + 'a, u64) {
-        let seal = if self.rules.off(Rule::Seal) { 0 } else { view.layouts[age].epoch };
+        let layout_epoch = view.layouts[age].epoch;
         let (ages, epoch) = match self.orphaned.get(&slot) {
-            Some(since) => (0..view.layouts.len(), seal.max(*since)),
-            None => (0..age, seal),
+            Some(since) => (0..view.layouts.len(), layout_epoch.max(*since)),
+            None => (0..age, layout_epoch),
         };
         let owners = ages.flat_map(move |age| placement.owners_in(age, slot));
         (owners.filter(move |owner| *owner != local), epoch)
@@ -296,7 +285,7 @@ mod tests {
 
     fn starting(others: &[&str]) -> CatchUp {
         let others = others.iter().map(|name| (*name).into());
-        CatchUp::new(Time(0), others, (0, 16), Rules::default())
+        CatchUp::new(Time(0), others, (0, 16))
     }
 
     /// Tests rule catch-up-on-start (S1).
@@ -322,7 +311,7 @@ mod tests {
     ) -> (CatchUp, View, Placement, Incarnation) {
         let view = agreed(epoch, layouts);
         let placement = Placement::new(&view, 0, 16);
-        let mut catch_up = CatchUp::new(Time(0), std::iter::empty(), (0, 16), Rules::default());
+        let mut catch_up = CatchUp::new(Time(0), std::iter::empty(), (0, 16));
         catch_up.refresh(&view, &placement, Incarnation(local));
         (catch_up, view, placement, Incarnation(local))
     }

@@ -11,7 +11,6 @@ use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNE
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
 use crate::options::Options;
-use crate::rules::{Rule, Rules};
 use catch_up::CatchUp;
 
 /// The cluster as one shard sees it during one membership of its process.
@@ -25,7 +24,6 @@ pub(crate) struct Cluster {
     pub(crate) placement: Placement,
     /// Whether this process's clock agrees with those of the members.
     pub(crate) clock_state: ClockState,
-    pub(crate) rules: Rules,
     /// False before the first join, and after a removal.
     is_member: bool,
     /// The processes of the other members.
@@ -77,13 +75,12 @@ impl Cluster {
             view: View::fixed([], Copies::All),
             placement: Placement::new(first, first_slot, slots),
             clock_state: ClockState::Right,
-            rules: options.rules,
             is_member: true,
             peers: BTreeMap::new(),
             connected: BTreeSet::new(),
             links_changed: now,
             behind: None,
-            catch_up: CatchUp::new(now, others, options.slots(), options.rules),
+            catch_up: CatchUp::new(now, others, options.slots()),
             sources: BTreeSet::new(),
             is_returning: brings_data,
             return_within_ms: options.return_within_ms,
@@ -326,17 +323,15 @@ impl Cluster {
         let is_other =
             move |incarnation: &Incarnation| !self.placement.is_owner(slot, *incarnation);
         let newcomers = self.placement.newcomers().iter().copied().filter(is_other);
-        let asked = !self.rules.off(Rule::NewcomersAsked);
-        self.placement.owners(slot).chain(newcomers.filter(move |_| asked))
+        self.placement.owners(slot).chain(newcomers)
     }
 
     /// The newcomers that a request without a token asks before it is told that there is no such
     /// session. They may have brought it from another cluster.
     // Rule unknown-is-not-absent (V16).
     pub(crate) fn reachable_newcomers(&self) -> impl Iterator<Item = Incarnation> + '_ {
-        let is_asked = !self.rules.off(Rule::NewcomersAsked);
         let newcomers = self.placement.newcomers().iter().copied();
-        newcomers.filter(move |newcomer| is_asked && self.is_reachable(*newcomer))
+        newcomers.filter(|newcomer| self.is_reachable(*newcomer))
     }
 
     // --- catching up ---

@@ -8,7 +8,6 @@ use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::Options;
 use crate::outbox::{Outbox, PeerOutbox};
-use crate::rules::Rule;
 use crate::users::creates_sole_session;
 
 /// The owner that should execute these edits: this node if it may stamp, else the first
@@ -60,8 +59,7 @@ pub(crate) fn next_coordinator(
         cluster.last_received(owner).is_some_and(|at| at >= since)
     };
     let best = coordinator(cluster, options, commit, may_ask);
-    let needs_no_probe =
-        waits_for_first_owner(options, commit) || options.rules.off(Rule::ProbeBeforeForwarding);
+    let needs_no_probe = waits_for_first_owner(options, commit);
     if best.is_some_and(|best| needs_no_probe || best == cluster.local || answers(best)) {
         return best;
     }
@@ -90,10 +88,9 @@ pub(crate) fn next_coordinator(
 // Rules session-limit (D9), sole-session (D14).
 fn is_conditional(options: &Options, commit: &Commit) -> bool {
     commit.edits.iter().any(session::Edit::is_conditional)
-        || (creates_sole_session(commit) && !options.rules.off(Rule::FirstOwnerCreatesSole))
+        || creates_sole_session(commit)
         || (options.user_limit.is_some()
-            && commit.lifecycle.header().is_some_and(|header| header.user.is_some())
-            && !options.rules.off(Rule::OneOwnerCounts))
+            && commit.lifecycle.header().is_some_and(|header| header.user.is_some()))
 }
 
 /// True if a conditional commit waits for the first owner until that is suspected. Surplus

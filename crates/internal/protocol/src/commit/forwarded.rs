@@ -12,7 +12,6 @@ use crate::limits::{
 use crate::membership::{Member, MemberName, View};
 use crate::message::{Commit, Lifecycle};
 use crate::retry_budget::backoff_ms;
-use crate::rules::{Rule, Rules};
 use crate::unavailable::UnavailableReason;
 
 /// A commit of this process on its way to an owner.
@@ -312,14 +311,12 @@ impl ForwardedCommits {
 
     /// The view has changed. Commits follow a process that is back under a new incarnation.
     // Rule requests-outlast-removal (V15).
-    pub(crate) fn follow(&mut self, earlier: &View, view: &View, rules: Rules, now: Time) {
+    pub(crate) fn follow(&mut self, earlier: &View, view: &View, now: Time) {
         if view.is_fixed() {
             let members = earlier.members.iter().filter_map(|member| member.incarnation);
             return members.filter(|it| !view.contains(*it)).for_each(|gone| self.forget(gone));
         }
-        if !rules.off(Rule::ForwardsRemembered) {
-            self.departed.follow(earlier, view, now);
-        }
+        self.departed.follow(earlier, view, now);
         for target in self.outgoing.values_mut().filter_map(|outgoing| outgoing.target.as_mut()) {
             *target = self.departed.successor(*target, view).unwrap_or(*target);
         }

@@ -9,7 +9,6 @@ use super::quorum::Quorum;
 use crate::ack::{Ack, AckReport};
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::PENDING_COMMITS_MAX;
-use crate::rules::{Rule, Rules};
 
 /// The receiver of a commit's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -122,12 +121,11 @@ pub(crate) struct PendingCommits {
     /// owner. Their commits wait for it, whatever their level (rule D9).
     displaced: BTreeMap<SessionKey, Displaced>,
     count: usize,
-    rules: Rules,
 }
 
 impl PendingCommits {
-    pub(crate) const fn new(rules: Rules) -> Self {
-        Self { by_key: BTreeMap::new(), displaced: BTreeMap::new(), count: 0, rules }
+    pub(crate) const fn new() -> Self {
+        Self { by_key: BTreeMap::new(), displaced: BTreeMap::new(), count: 0 }
     }
 
     /// Adds a commit. Returns its answer at once if it need not wait, or if too many already wait.
@@ -193,15 +191,14 @@ impl PendingCommits {
         for displaced in self.displaced.values_mut().filter(|it| it.key == key) {
             displaced.ack_epoch = displaced.ack_epoch.max(epoch);
         }
-        let distinct = !self.rules.off(Rule::DistinctAcks);
         // The closure only records the acknowledgement; `resolve` then checks the level.
         self.resolve(key, quorum, |pending_commit| {
             if !pending_commit.is_reached_by(version) {
                 return false;
             }
             match pending_commit.acks.iter_mut().find(|(incarnation, _)| *incarnation == peer) {
-                Some((_, ack_epoch)) if distinct => *ack_epoch = epoch.min(*ack_epoch),
-                Some(_) | None => pending_commit.acks.push((peer, epoch)),
+                Some((_, ack_epoch)) => *ack_epoch = epoch.min(*ack_epoch),
+                None => pending_commit.acks.push((peer, epoch)),
             }
             false
         })
@@ -345,7 +342,7 @@ mod tests {
 
     /// The quorum of process 1 in epoch 7.
     fn quorum(placement: &Placement) -> Quorum<'_> {
-        Quorum { placement, local: Incarnation(1), epoch: 7, rules: Rules::default() }
+        Quorum { placement, local: Incarnation(1), epoch: 7 }
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {
@@ -364,7 +361,7 @@ mod tests {
     fn an_ack_counts_for_the_writes_that_it_covers() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         let waiting = commits.add(key(0, 0), write(1, Ack::All), quorum);
         assert!(waiting.is_none());
         let older = VersionVector::from(Timestamp { hlc: HybridTime(49), ..WRITE });
@@ -392,7 +389,7 @@ mod tests {
     fn an_end_fails_pending_writes_and_waits_for_its_own_acks() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         commits.add(key(0, 0), write(1, Ack::One), quorum);
         commits.add(key(0, 0), end(2, EndReason::Logout), quorum);
         let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
@@ -407,7 +404,7 @@ mod tests {
     fn a_logout_fails_a_pending_login() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         commits.add(key(0, 0), end(1, EndReason::Rotated), quorum);
         assert_eq!(commits.end(key(0, 0), EndReason::Rotated, quorum), []);
         let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
@@ -419,7 +416,7 @@ mod tests {
     fn a_pending_commit_ends_at_its_deadline_or_when_no_ack_can_arrive() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         let has = VersionVector::from(WRITE);
         commits.add(key(0, 0), write(1, Ack::All), quorum);
         commits.add(key(0, 1), write(2, Ack::All), quorum);
@@ -439,7 +436,7 @@ mod tests {
     fn bound_pending_commits_max() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         let add = |commits: &mut PendingCommits, number| {
             commits.add(key(0, 0), end(number, EndReason::Logout), quorum)
         };
@@ -456,7 +453,7 @@ mod tests {
     #[test]
     fn a_local_commit_does_not_wait() {
         let placement = placement(&[&[1, 2]]);
-        let mut commits = PendingCommits::new(Rules::default());
+        let mut commits = PendingCommits::new();
         let local = write(1, Ack::Local);
         let answer = commits.add(key(0, 0), local, quorum(&placement));
         assert_eq!(done(&[answer.expect("an answer")]), [(1, 0)]);
@@ -468,8 +465,7 @@ mod tests {
     #[test]
     fn a_pending_commit_is_counted_in_the_current_layouts() {
         let (before, during) = (placement(&[&[1, 2]]), placement(&[&[1, 2], &[3, 4]]));
-        let (has, mut commits) =
-            (VersionVector::from(WRITE), PendingCommits::new(Rules::default()));
+        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::new());
         commits.add(key(0, 0), write(1, Ack::One), quorum(&before));
         let acknowledge = |commits: &mut PendingCommits, incarnation, placement| {
             commits.acknowledge(
@@ -500,8 +496,7 @@ mod tests {
     #[test]
     fn an_ack_of_a_later_epoch_waits_for_its_view() {
         let placement = placement(&[&[1, 2]]);
-        let (has, mut commits) =
-            (VersionVector::from(WRITE), PendingCommits::new(Rules::default()));
+        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::new());
         commits.add(key(0, 0), write(1, Ack::One), quorum(&placement));
         let fenced =
             commits.acknowledge((Incarnation(2), 8), key(0, 0), Some(&has), quorum(&placement));

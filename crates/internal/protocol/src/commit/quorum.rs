@@ -5,7 +5,6 @@ use session::{Incarnation, SessionKey};
 use crate::ack::{Ack, AckReport};
 use crate::cluster::Cluster;
 use crate::membership::Placement;
-use crate::rules::{Rule, Rules};
 
 /// How acknowledgements are counted: by the current view of this node (rule V3).
 #[derive(Clone, Copy)]
@@ -15,7 +14,6 @@ pub(crate) struct Quorum<'a> {
     pub(crate) local: Incarnation,
     /// The current epoch. Acknowledgements from a later one do not count yet (rule V2).
     pub(crate) epoch: u64,
-    pub(crate) rules: Rules,
 }
 
 /// Progress of a commit.
@@ -29,8 +27,8 @@ pub(crate) struct AckProgress {
 
 impl<'a> Quorum<'a> {
     pub(crate) const fn of(cluster: &'a Cluster) -> Self {
-        let Cluster { ref placement, ref view, local, rules, .. } = *cluster;
-        Self { placement, local, epoch: view.epoch, rules }
+        let Cluster { ref placement, ref view, local, .. } = *cluster;
+        Self { placement, local, epoch: view.epoch }
     }
 
     /// Progress of a write to `key`. `acks` lists the processes that have it, each with the epoch
@@ -48,26 +46,18 @@ impl<'a> Quorum<'a> {
         level: Ack,
         acks: &[(Incarnation, u64)],
     ) -> AckProgress {
-        let counts = |(incarnation, ack_epoch): &(Incarnation, u64)| {
-            (*ack_epoch <= self.epoch || self.rules.off(Rule::AckAfterAdopting))
-                .then_some(*incarnation)
-        };
-        let acks = acks.iter().filter_map(counts);
+        let acks = acks.iter().filter(|(_, epoch)| *epoch <= self.epoch).map(|(peer, _)| *peer);
         let placement = self.placement;
         let slot = key.slot();
-        let layouts = placement.layouts(slot);
-        let newest_only = self.rules.off(Rule::EachLayout)
-            || (self.rules.off(Rule::OneEachLayout) && level == Ack::One);
-        let first = if newest_only { layouts.saturating_sub(1) } else { 0 };
         let mut most_asked = 0;
         let mut least_got = None;
         let mut newest = (0, 0);
-        for age in first..layouts {
+        for age in 0..placement.layouts(slot) {
             let is_owner = placement.is_owner_in(age, slot, self.local);
             let asked = level.asked(placement.owner_count(age, slot), is_owner);
             let others =
                 placement.owners_in(age, slot).filter(|owner| *owner != self.local).count();
-            let has = self.count(age, key, acks.clone());
+            let has = self.count(age, key, &acks);
             newest = (asked, has.min(asked));
             most_asked = most_asked.max(asked);
             if has < asked.min(others) {
@@ -80,21 +70,13 @@ impl<'a> Quorum<'a> {
         AckProgress { report, is_complete: least_got.is_none() }
     }
 
-    /// With either rule off, acknowledgements from any process count.
-    fn counts_any_process(&self) -> bool {
-        self.rules.off(Rule::OwnersOnly) || self.rules.off(Rule::DistinctAcks)
-    }
-
     /// How many other owners in the layout `age` are among `acks`.
     fn count(
         &self,
         age: usize,
         key: SessionKey,
-        acks: impl Iterator<Item = Incarnation> + Clone,
+        acks: &(impl Iterator<Item = Incarnation> + Clone),
     ) -> usize {
-        if self.counts_any_process() {
-            return acks.count();
-        }
         let owners = self.placement.owners_in(age, key.slot());
         owners.filter(|owner| *owner != self.local && acks.clone().any(|it| it == *owner)).count()
     }
@@ -122,12 +104,7 @@ mod tests {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
-        let quorum = Quorum {
-            placement: &placement,
-            local: Incarnation(1),
-            epoch: 7,
-            rules: Rules::default(),
-        };
+        let quorum = Quorum { placement: &placement, local: Incarnation(1), epoch: 7 };
         let acks: Vec<(Incarnation, u64)> = acks
             .iter()
             .map(|(incarnation, ack_epoch)| (Incarnation(*incarnation), *ack_epoch))

@@ -21,7 +21,6 @@ use crate::membership::{
     AbsentMember, CommandError, Copies, Layout, Member, MemberName, MembershipCommand, Placement,
     View,
 };
-use crate::rules::{Rule, Rules};
 
 /// State of the membership log. Its encoding is the snapshot of the log.
 #[derive(Clone, Debug, Hash, Serialize, Deserialize)]
@@ -33,14 +32,12 @@ pub struct MembershipState {
     synced: BTreeSet<(u64, Incarnation)>,
     /// Number of slots: all, except in simulations that use fewer.
     slots: u16,
-    #[serde(skip)]
-    rules: Rules,
 }
 
 impl MembershipState {
     /// The state before the first command.
     #[must_use]
-    pub const fn new(slots: u16, rules: Rules) -> Self {
+    pub const fn new(slots: u16) -> Self {
         let view = View {
             generation: 0,
             epoch: 0,
@@ -50,16 +47,16 @@ impl MembershipState {
             absent: Vec::new(),
             protocol: 0,
         };
-        Self { view, wanted: Copies::All, synced: BTreeSet::new(), slots, rules }
+        Self { view, wanted: Copies::All, synced: BTreeSet::new(), slots }
     }
 
     /// The state of a node that knows only this view. The view does not say which members are
     /// synced, so only owners in the oldest layout count as authoritative when members are lost
     /// next.
     #[must_use]
-    pub fn of_view(view: View, slots: u16, rules: Rules) -> Self {
+    pub fn of_view(view: View, slots: u16) -> Self {
         let wanted = view.layouts.last().map_or(Copies::All, Layout::wanted);
-        Self { view, wanted, synced: BTreeSet::new(), slots, rules }
+        Self { view, wanted, synced: BTreeSet::new(), slots }
     }
 
     /// The current view.
@@ -221,10 +218,6 @@ impl MembershipState {
         if !self.view.contains(incarnation) {
             return Err(CommandError::NotAMember);
         }
-        if self.rules.off(Rule::LossGate) {
-            self.view.members.retain(|member| member.incarnation != Some(incarnation));
-            return Ok(());
-        }
         // Find all losses, including those from layouts that exceed the limit and are dropped.
         let mut after = self.clone();
         after.forget(index, incarnation);
@@ -272,7 +265,7 @@ impl MembershipState {
 
     // Rule wait-for-absent (V13).
     fn note_absent(&mut self, removed: Option<AbsentMember>) {
-        self.view.absent.extend(removed.filter(|_| !self.rules.off(Rule::AbsentAwaited)));
+        self.view.absent.extend(removed);
         let surplus = self.view.absent.len().saturating_sub(ABSENT_MAX);
         self.view.absent.drain(..surplus);
     }
@@ -280,7 +273,6 @@ impl MembershipState {
     // Rule absent-entries-expire (V17).
     fn expire_absent(&mut self, incarnation: Incarnation) -> Result<(), CommandError> {
         let listed = self.view.absent.iter().position(|absent| absent.incarnation == incarnation);
-        let listed = listed.filter(|_| !self.rules.off(Rule::AbsentExpires));
         self.view.absent.remove(listed.ok_or(CommandError::NoChange)?);
         Ok(())
     }

@@ -8,7 +8,6 @@ use super::Node;
 use crate::commit::Quorum;
 use crate::event::Event;
 use crate::limits::SWEEP_PER_TICK_MAX;
-use crate::rules::Rule;
 use crate::session_events::{SessionChange, SessionEvent};
 use crate::store::{ApplyOutcome, Effect, StateRef};
 use crate::users::{is_from_future, linked_ends};
@@ -18,7 +17,7 @@ impl Node {
     /// Applies a delta to the store, with all that follows from it.
     pub(super) fn apply_delta(&mut self, delta: Delta, now: Time) -> ApplyOutcome {
         let time = self.cluster.clock_state.to_cluster(now);
-        let linked_ends = linked_ends(&self.store, self.options.rules, &delta, time);
+        let linked_ends = linked_ends(&self.store, &delta, time);
         self.apply_with_linked_ends(delta, &linked_ends, false, now)
     }
 
@@ -104,7 +103,7 @@ impl Node {
     ) -> ApplyOutcome {
         let key = delta.key;
         let time = self.cluster.clock_state.to_cluster(now);
-        let linked_ends = linked_ends(&self.store, self.options.rules, &delta, time);
+        let linked_ends = linked_ends(&self.store, &delta, time);
         self.outbox.note_write(delta.clone());
         let outcome = self.apply_with_linked_ends(delta, &linked_ends, true, now);
         if outcome != ApplyOutcome::FromFuture {
@@ -125,11 +124,7 @@ impl Node {
         let before = session.version.clone();
         let end = self.memory.tombstone_of(&self.store, session, reason, now);
         let delta = Delta { key, body: DeltaBody::End(end) };
-        if reason == EndReason::Evicted && self.options.rules.off(Rule::EvictionReplicated) {
-            self.apply_delta(delta, now);
-        } else {
-            self.apply_local_write(delta, &before, now);
-        }
+        self.apply_local_write(delta, &before, now);
     }
 
     /// True if a correct peer could have sent the delta; otherwise reports a violation.

@@ -17,8 +17,7 @@ use crate::event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
 use crate::limits::FORWARD_RETRY_MS;
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::persistence::Unrestored;
-use crate::read::{PendingRead, covers};
-use crate::rules::Rule;
+use crate::read::PendingRead;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
 use crate::users::{creates_lease, only_sets_expiry, sign_out_tombstone};
@@ -72,15 +71,11 @@ impl Node {
             // Rule no-write-after-end (D4): a request that was in flight at logout does not bring
             // the session back.
             Some(StateRef::Ended(_)) if !matches!(commit.lifecycle, Lifecycle::End(_)) => {
-                #[cfg(feature = "mutants")]
-                if self.options.rules.off(Rule::GoneAfterEnd) {
-                    return self.resurrect(requester, &commit, now);
-                }
                 return self.answer(requester, CommitOutcome::Gone);
             }
             Some(StateRef::Ended(_)) => return self.execute_locally(requester, &commit, now),
             Some(StateRef::Alive(session)) => {
-                covers(self.options.rules, session, &commit.context)
+                session.version.covers_all(&commit.context)
                     && !self.cluster.may_have_lost_ownership(commit.key.slot())
             }
             None => commit.lifecycle.header().is_some(),
@@ -185,9 +180,7 @@ impl Node {
             }
         }
         let Session { header, attributes, .. } = &session;
-        if sign_out_tombstone(&self.store, self.options.rules, commit.key, header, attributes)
-            .is_some()
-        {
+        if sign_out_tombstone(&self.store, commit.key, header, attributes).is_some() {
             return self.answer(requester, CommitOutcome::Gone);
         }
         let time = self.cluster.clock_state.to_cluster(now);
@@ -211,7 +204,6 @@ impl Node {
 
     pub(super) fn edit(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let key = commit.key;
-        let rules = self.options.rules;
         let Some(session) = self.store.session(key) else {
             return self.answer(requester, CommitOutcome::Gone);
         };
@@ -221,7 +213,6 @@ impl Node {
         let before = session.version.clone();
         let touch = session.needs_touch(now);
         let created = session.header.created.hlc;
-        let context = if rules.off(Rule::EditsCarryContext) { &before } else { &commit.context };
         let stamp = self.next_stamp(key, created, now);
         let Some(session) = self.store.session(key) else {
             return;
@@ -233,17 +224,9 @@ impl Node {
             self.memory.growth_left(&self.store, &self.cluster, key.slot(), false, now)
         };
         let limits = limits_for(&self.options, session, left);
-        let delta = match session.make_delta(key, &commit.edits, context, stamp, &limits) {
+        let delta = match session.make_delta(key, &commit.edits, &commit.context, stamp, &limits) {
             Err(error) => {
                 return self.answer(requester, refusal_of(&self.options, session, error, &limits));
-            }
-            #[cfg(feature = "mutants")]
-            Ok(Some(delta)) if rules.off(Rule::FirstAddition) => {
-                super::mutants::open_with_stamp(delta, session, stamp)
-            }
-            #[cfg(feature = "mutants")]
-            Ok(Some(delta)) if rules.off(Rule::OverflowRemoval) => {
-                super::mutants::spare_overflow(delta, session, &commit.edits)
             }
             Ok(Some(delta)) => delta,
             // Rule confirm-idle (E1): a request that changes nothing is at most a touch.
@@ -256,7 +239,6 @@ impl Node {
                 return self.answer_unchanged(requester, commit, before, now);
             }
         };
-        let touch = touch && !rules.off(Rule::WriteTouches);
         let delta = if touch { touched(delta, now) } else { delta };
         self.write(requester, commit, delta, &before, Target::Write(stamp), now);
     }
@@ -271,19 +253,13 @@ impl Node {
                 session.version.clone(),
                 self.memory.tombstone_of(&self.store, session, reason, now),
             ),
-            Some(StateRef::Ended(_))
-                if reason == EndReason::Rotated
-                    && !self.options.rules.off(Rule::RotatedWhileAlive) =>
-            {
+            Some(StateRef::Ended(_)) if reason == EndReason::Rotated => {
                 return self.answer(requester, CommitOutcome::Gone);
             }
             Some(StateRef::Ended(held)) => {
                 (VersionVector::new(), held.join(Tombstone { reason, ..held }))
             }
-            None if !ends_without_copy(commit)
-                || (commit.context.is_empty()
-                    && self.options.rules.off(Rule::LogoutWithoutToken)) =>
-            {
+            None if !ends_without_copy(commit) => {
                 return self.answer(requester, CommitOutcome::Gone);
             }
             None => {
@@ -312,13 +288,10 @@ impl Node {
     // Rules logout-outlasts-merge (D13), unrestored-is-not-absent (J7).
     fn ends_unknown_session(&self, commit: &Commit) -> bool {
         if commit.context.is_empty() {
-            return is_logout(commit)
-                && self.outside_holders.unrestored >= Unrestored::Possible
-                && !self.options.rules.off(Rule::LogoutOfUnrestored);
+            return is_logout(commit) && self.outside_holders.unrestored >= Unrestored::Possible;
         }
         matches!(commit.lifecycle, Lifecycle::End(_))
             && !self.memory.has_many_tombstones(&self.store)
-            && !self.options.rules.off(Rule::LogoutOfUnknown)
     }
 
     /// The next stamp for the session `key`, which began at `created`.

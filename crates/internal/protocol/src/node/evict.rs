@@ -8,7 +8,6 @@ use super::Node;
 use crate::limits::{
     EVICT_PER_TICK_MAX, EVICT_SEARCH_MAX, SURPLUS_EVICTIONS_MAX, SURPLUS_SEARCH_MAX,
 };
-use crate::rules::Rule;
 use crate::store::{BudgetSpent, EvictionClass, LastUse, is_exempt};
 
 impl Node {
@@ -57,11 +56,9 @@ impl Node {
         for slot in slots {
             queue.extend(self.least_recent_anonymous(slot, &mut budget)?);
         }
-        let is_reversed = self.options.rules.off(Rule::LeastRecentFirst);
         let mut evicted = 0;
         while evicted < EVICT_PER_TICK_MAX {
-            let next = if is_reversed { queue.pop_last() } else { queue.pop_first() };
-            let Some(LastUse { key, .. }) = next else { break };
+            let Some(LastUse { key, .. }) = queue.pop_first() else { break };
             if self.evicts_from(key.slot(), now) {
                 // Repair would bring back a copy that was only deleted.
                 self.evict_whole(key, now);

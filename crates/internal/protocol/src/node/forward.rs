@@ -9,7 +9,6 @@ use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::read::PendingRead;
-use crate::rules::Rule;
 use crate::unavailable::UnavailableReason;
 use crate::violation::Violation;
 
@@ -199,10 +198,6 @@ impl Node {
         let deadline = *outgoing.cluster_deadline.get_or_insert(deadline);
         let commit = outgoing.commit.clone();
         let message = Message::Forward { request: number, deadline, commit };
-        #[cfg(feature = "mutants")]
-        if self.options.rules.off(Rule::OneExecutor) {
-            self.forward_to_second_owner(target, &message);
-        }
         self.send(target, Lane::Live, message);
     }
 
@@ -289,9 +284,7 @@ impl Node {
             // node.
             return;
         }
-        let known = self.forwarded_commits.receive(from, request, deadline);
-        let known = if self.options.rules.off(Rule::EditsOnce) { ForwardState::New } else { known };
-        match known {
+        match self.forwarded_commits.receive(from, request, deadline) {
             ForwardState::InProgress => {}
             ForwardState::Answered(outcome) => {
                 self.send(from, Lane::Live, Message::Forwarded { request, outcome });

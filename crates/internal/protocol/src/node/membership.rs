@@ -29,10 +29,6 @@ impl Node {
         now: Time,
     ) {
         self.handle_removal(now);
-        #[cfg(feature = "mutants")]
-        if self.options.rules.off(crate::rules::Rule::ReturnWithData) {
-            self.forget_everything();
-        }
         self.options.incarnation = incarnation;
         self.options.jitter_seed = jitter_seed;
         let earlier = self.begin_membership(&view, now);
@@ -43,7 +39,7 @@ impl Node {
         self.pending_reads.resume(now);
         let mut answers = self.forwarded_commits.resume(&self.options.name, &earlier, &view, now);
         answers.extend(self.take_overdue_requests(now));
-        self.forwarded_commits.follow(&earlier, &view, self.options.rules, now);
+        self.forwarded_commits.follow(&earlier, &view, now);
         self.handle_view(view, now);
         self.events.extend(answers);
     }
@@ -73,7 +69,7 @@ impl Node {
         self.lanes.forget_all();
         self.update_outbox(&before, now);
         self.replicate_to_new_owners(&before);
-        self.forwarded_commits.follow(&earlier, &self.cluster.view, self.options.rules, now);
+        self.forwarded_commits.follow(&earlier, &self.cluster.view, now);
         self.outside_holders.handle_view(&self.cluster.view, now);
         self.restart_pending_reads();
         self.refresh_sync(now);
@@ -139,12 +135,12 @@ impl Node {
     fn begin_membership(&mut self, view: &View, now: Time) -> View {
         let options = &self.options;
         self.lanes = Lanes::new(options.has_reliable_lanes);
-        self.outbox = Outbox::new(options.outbox_sessions_max, options.rules);
-        self.pending_commits = PendingCommits::new(options.rules);
+        self.outbox = Outbox::new(options.outbox_sessions_max);
+        self.pending_commits = PendingCommits::new();
         self.repair = Repair::new(options.repair_interval_ms, options.jitter_seed);
-        self.supplier = Supplier::new(options.repair_bytes_per_second, options.rules, now);
+        self.supplier = Supplier::new(options.repair_bytes_per_second, now);
         self.retry_budget = RetryBudget::new(now);
-        self.memory = Memory::new(options.bytes_max, options.rules);
+        self.memory = Memory::new(options.bytes_max);
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
         let cluster = Cluster::new(options, view, !self.store.is_vacant(), now);

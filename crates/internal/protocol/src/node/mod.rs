@@ -21,8 +21,6 @@ mod getters;
 mod handoff;
 mod log;
 mod membership;
-#[cfg(feature = "mutants")]
-mod mutants;
 mod read;
 mod repair;
 mod replicate;
@@ -51,7 +49,6 @@ use crate::read::PendingReads;
 use crate::repair::{Repair, Supplier};
 use crate::reporter::Reporter;
 use crate::retry_budget::RetryBudget;
-use crate::rules::Rule;
 use crate::store::Store;
 use crate::unavailable::OutsideHolders;
 use crate::unsynced::Unsynced;
@@ -114,15 +111,14 @@ impl Node {
     #[must_use]
     pub fn before_join(options: Options) -> Self {
         let (first_slot, slots) = options.slots();
-        let rules = options.rules;
         Self {
             clock: HybridClock::new(options.incarnation),
-            store: Store::new(first_slot, slots, options.digest_seed, rules),
+            store: Store::new(first_slot, slots, options.digest_seed),
             has_restored_copies: false,
             outside_holders: OutsideHolders::default(),
             pending_reads: PendingReads::default(),
             forwarded_commits: ForwardedCommits::default(),
-            user_limits: UserLimits::new(options.user_limit, options.ack_timeout_ms, rules),
+            user_limits: UserLimits::new(options.user_limit, options.ack_timeout_ms),
             reporter: Reporter::new(options.session_events),
             ends: Ends::default(),
             transmits: VecDeque::new(),
@@ -130,12 +126,12 @@ impl Node {
             unsynced: Unsynced::default(),
             cluster: Cluster::before_join(&options),
             lanes: Lanes::new(options.has_reliable_lanes),
-            outbox: Outbox::new(options.outbox_sessions_max, rules),
-            pending_commits: PendingCommits::new(rules),
+            outbox: Outbox::new(options.outbox_sessions_max),
+            pending_commits: PendingCommits::new(),
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
-            supplier: Supplier::new(options.repair_bytes_per_second, rules, Time(0)),
+            supplier: Supplier::new(options.repair_bytes_per_second, Time(0)),
             retry_budget: RetryBudget::new(Time(0)),
-            memory: Memory::new(options.bytes_max, rules),
+            memory: Memory::new(options.bytes_max),
             unproven_ends: UnprovenEnds::default(),
             counters: Counters::default(),
             options,
@@ -173,9 +169,7 @@ impl Node {
         if !reachable {
             self.repair.stop(peer);
             // Repair spreads changes that the peer had sent to only some of the owners.
-            if !self.options.rules.off(Rule::CompareOnSuspicion) {
-                self.repair.schedule_all_now(now);
-            }
+            self.repair.schedule_all_now(now);
         } else if self.cluster.shares_with(peer) {
             self.repair.schedule_now(peer, now);
         }
@@ -363,9 +357,7 @@ impl Node {
     /// The next event for the application.
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.store.log_journal() {
-            Some(journal) => {
-                self.unsynced.poll_event(&mut self.events, journal, self.options.rules)
-            }
+            Some(journal) => self.unsynced.poll_event(&mut self.events, journal),
             None => self.events.pop_front(),
         }
     }
@@ -422,8 +414,7 @@ impl Node {
         let Some(journal) = self.store.log_journal() else { return self.transmits.pop_front() };
         let takes_over = self.cluster.view.next_layout().is_some()
             || self.outside_holders.unrestored >= Unrestored::Awaited;
-        let rules = self.options.rules;
-        self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over, rules)
+        self.unsynced.poll_transmit(&mut self.transmits, journal, takes_over)
     }
 
     fn send(&mut self, to: Incarnation, lane: Lane, message: Message) {

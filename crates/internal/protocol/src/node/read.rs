@@ -2,7 +2,7 @@
 //! owners.
 
 use session::{
-    Delta, DeltaBody, EndReason, HybridClock, Incarnation, Session, SessionKey, SessionState, Time,
+    Delta, DeltaBody, HybridClock, Incarnation, Session, SessionKey, SessionState, Time,
     VersionToken, VersionVector,
 };
 
@@ -13,7 +13,6 @@ use crate::limits::RANGE_PAGE_SESSIONS_MAX;
 use crate::message::{Lane, Lifecycle, Message};
 use crate::range::{KeyRange, RangePage};
 use crate::read::{PendingRead, Purpose, ReadContext, ReadResult, first_page};
-use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
 use crate::violation::Violation;
@@ -173,12 +172,7 @@ impl Node {
                 }
             }
             // No tombstone (rule E2): a copy that was used beyond a partition returns alive.
-            ReadResult::Idle => {
-                if self.options.rules.off(Rule::IdleNotEnded) && self.cluster.owns(read.key) {
-                    self.end_session(read.key, EndReason::Expired, now);
-                }
-                OpenOutcome::NotFound
-            }
+            ReadResult::Idle => OpenOutcome::NotFound,
             ReadResult::Final(opened) => opened,
         };
         // Ranges and lists ask for a key without a session.
@@ -241,8 +235,7 @@ impl Node {
             have.join(version);
         }
         let delta = if dead { None } else { self.store.extract(key, &have) };
-        let synced = self.cluster.is_authoritative_for(key)
-            || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
+        let synced = self.cluster.is_authoritative_for(key);
         self.send(from, Lane::Live, Message::Fetched { request, synced, delta });
     }
 
@@ -288,8 +281,7 @@ impl Node {
         let whole =
             |(key, session): &(SessionKey, Session)| session.extract(*key, &VersionVector::new());
         let deltas = sessions.iter().map(whole).collect();
-        let synced = self.cluster.is_authoritative_for(range.first)
-            || self.options.rules.off(Rule::OnlyAuthoritativeDeny);
+        let synced = self.cluster.is_authoritative_for(range.first);
         self.send(from, Lane::Live, Message::FetchedRange { request, synced, deltas, next });
     }
 

@@ -6,7 +6,6 @@ use super::Node;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
 use crate::repair::{RepairAction, RoundStep, answer_root, shared_root};
-use crate::rules::Rule;
 use crate::store::{ApplyOutcome, Digest, StateRef};
 use crate::users::ends_refresh_token;
 use crate::violation::Violation;
@@ -93,11 +92,6 @@ impl Node {
             return;
         }
         let wanted = self.differing_keys(from, entries);
-        #[cfg(feature = "mutants")]
-        let wanted = match self.options.rules.off(Rule::NeedAtOnce) {
-            true => self.only_if_quiet(from, wanted, now),
-            false => wanted,
-        };
         let rest = entries.last().map(|(key, _)| *key).filter(|_| more);
         let adopted = self.cluster.view.epoch;
         if let Some(round) = self.repair.round_mut(from, round) {
@@ -126,8 +120,7 @@ impl Node {
             if let Some(StateRef::Ended(tombstone)) = self.store.get(key)
                 && !Digest::is_ended(theirs)
             {
-                let is_owner = self.cluster.placement.is_owner(key.slot(), from);
-                if is_owner && !self.options.rules.off(Rule::TombstoneSentBack) {
+                if self.cluster.placement.is_owner(key.slot(), from) {
                     self.counters.tombstones_sent_back += 1;
                     self.outbox.mark(from, key, &VersionVector::new(), &mut self.counters);
                 }

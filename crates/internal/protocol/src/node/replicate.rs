@@ -6,7 +6,6 @@ use super::Node;
 use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
 use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
-use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::violation::Violation;
 
@@ -62,9 +61,6 @@ impl Node {
             let refusal = match outcome {
                 ApplyOutcome::Merged(_) => continue,
                 ApplyOutcome::MissingBase(version) => DeltaRefusal::MissingBase(version),
-                ApplyOutcome::Ended(_) if self.options.rules.off(Rule::TombstoneSentBack) => {
-                    continue;
-                }
                 ApplyOutcome::Ended(tombstone) => {
                     self.counters.tombstones_sent_back += 1;
                     DeltaRefusal::Ended(tombstone)
@@ -98,15 +94,9 @@ impl Node {
         let outdated: Vec<SessionKey> =
             carried().filter(|key| self.cluster.is_outdated(from, epoch, *key)).collect();
         keys.extend(&outdated);
-        #[cfg(feature = "mutants")]
-        if self.options.rules.off(Rule::AckNamesBatch) {
-            self.acknowledge_earlier((from, epoch), batch);
-        }
         for (key, version) in self.outbox.acknowledge(from, batch, &keys) {
             self.count_ack((from, epoch), key, version.as_ref());
-            if !self.options.rules.off(Rule::LastAckAnswers) {
-                self.answer_hopeless(key, now);
-            }
+            self.answer_hopeless(key, now);
         }
         for (key, refusal) in refused {
             let has_ended = refusal.end_delta(key).is_some();

@@ -11,7 +11,6 @@ use crate::event::CommitOutcome;
 use crate::message::Commit;
 use crate::profile::AppliedLimit;
 use crate::read::{PendingRead, Purpose};
-use crate::rules::Rule;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
 use crate::users::{
@@ -34,9 +33,7 @@ impl Node {
         deadline: Time,
         now: Time,
     ) {
-        if !self.cluster.may_have_lost_ownership(commit.key.slot())
-            || self.options.rules.off(Rule::ListConfirmed)
-        {
+        if !self.cluster.may_have_lost_ownership(commit.key.slot()) {
             return self.answer_list(requester, commit.key, now);
         }
         // Nothing is ever stored under this key: the answer only tells who is synced.
@@ -128,16 +125,10 @@ impl Node {
     pub(super) fn end_if_signed_out(&mut self, delta: &Delta, now: Time) -> Option<ApplyOutcome> {
         let DeltaBody::Fragment(change) = &delta.body else { return None };
         let header = change.header.as_ref()?;
-        if self.store.get(delta.key).is_some() || self.options.rules.off(Rule::LateArrivalsEnd) {
+        if self.store.get(delta.key).is_some() {
             return None;
         }
-        let tombstone = sign_out_tombstone(
-            &self.store,
-            self.options.rules,
-            delta.key,
-            header,
-            &change.attributes,
-        )?;
+        let tombstone = sign_out_tombstone(&self.store, delta.key, header, &change.attributes)?;
         let end = Delta { key: delta.key, body: DeltaBody::End(tombstone) };
         let linked_ends = ends_linked_to(
             &self.store,

@@ -23,7 +23,6 @@ use crate::limits::{
     UNREACHABLE_MS,
 };
 use crate::message::{Batch, Lane};
-use crate::rules::{Rule, Rules};
 use crate::store::Store;
 
 /// Outdated keys that a queue may hold, however short it is.
@@ -97,12 +96,11 @@ pub(crate) struct Outbox {
     /// The delta of the latest local write, until no peer can take a batch.
     written: Option<Delta>,
     sessions_max: usize,
-    rules: Rules,
 }
 
 impl Outbox {
-    pub(crate) const fn new(sessions_max: usize, rules: Rules) -> Self {
-        Self { peers: BTreeMap::new(), written: None, sessions_max, rules }
+    pub(crate) const fn new(sessions_max: usize) -> Self {
+        Self { peers: BTreeMap::new(), written: None, sessions_max }
     }
 
     /// Adds a peer that may lack anything in these slots.
@@ -192,10 +190,9 @@ impl Outbox {
         now: Time,
         counters: &mut Counters,
     ) -> Option<(Incarnation, Batch)> {
-        let rules = self.rules;
         let written = self.written.as_ref();
         let next = |(peer, outbox): (&Incarnation, &mut PeerOutbox)| {
-            Some((*peer, outbox.next_batch(store, written, now, rules)?))
+            Some((*peer, outbox.next_batch(store, written, now)?))
         };
         let Some((peer, batch)) = self.peers.iter_mut().find_map(next) else {
             self.written = None;
@@ -241,16 +238,10 @@ impl Outbox {
         batch: u64,
         refused: &[SessionKey],
     ) -> SentSessions {
-        let rules = self.rules;
         let Some(outbox) = self.peers.get_mut(&peer) else {
             return SentSessions::new();
         };
-        let before = outbox.retransmit_ms;
-        let confirmed = outbox.acknowledge(batch, refused);
-        if rules.off(Rule::ResendDelayResets) {
-            outbox.retransmit_ms = before;
-        }
-        confirmed
+        outbox.acknowledge(batch, refused)
     }
 }
 
@@ -323,13 +314,7 @@ impl PeerOutbox {
 
     // Rules dirty-until-acked (B1), writer-replicates (B2): only local commits mark a session. A
     // delta contains everything since `base`.
-    fn next_batch(
-        &mut self,
-        store: &Store,
-        written: Option<&Delta>,
-        now: Time,
-        rules: Rules,
-    ) -> Option<Batch> {
+    fn next_batch(&mut self, store: &Store, written: Option<&Delta>, now: Time) -> Option<Batch> {
         if self.queue.is_empty() {
             return None;
         }
@@ -368,9 +353,6 @@ impl PeerOutbox {
                 },
             ));
             deltas.push(delta);
-            if rules.off(Rule::DirtyUntilAck) {
-                self.dirty.remove(&key);
-            }
         }
         if deltas.is_empty() {
             return None;

@@ -14,7 +14,7 @@ struct Fixture {
 
 /// An outbox with one reachable peer that lacks nothing.
 fn fixture(sessions_max: usize) -> Fixture {
-    let mut outbox = Outbox::new(sessions_max, Rules::default());
+    let mut outbox = Outbox::new(sessions_max);
     outbox.add(PEER, std::iter::empty(), NOW);
     outbox.peer_mut(PEER).expect("a peer").set_reachable(true, NOW);
     Fixture { outbox, store: store(), counters: Counters::default() }

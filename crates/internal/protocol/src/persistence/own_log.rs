@@ -20,7 +20,6 @@ use super::processes::processes_of;
 use super::{KnownProcesses, LogHistory, LogReport, ProcessList, Processes, Stop};
 use crate::limits::{LATER_STOP_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX};
 use crate::membership::{MemberName, View};
-use crate::rules::{Rule, Rules};
 
 /// What a log says besides its sessions. Part of the format of logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,8 +60,6 @@ pub struct RestorePolicy {
     pub wait_ms: u64,
     /// True if sessions are then restored without it.
     pub restores_without_all: bool,
-    /// All rules, unless a test switches one off.
-    pub rules: Rules,
 }
 
 /// What a starting process finds in its log.
@@ -194,7 +191,7 @@ impl OwnLog {
         let mut stop = Stop::new(view, served, *is_redundant, processes, recent);
         let ran_alone = stop.missing(processes, &Processes::new()).is_empty();
         self.has_restored = ran_alone && !HybridClock::is_skewed(served, now);
-        if !self.has_restored && !self.policy.rules.off(Rule::SetAsideAtStart) {
+        if !self.has_restored {
             stop.sessions = sessions;
         }
         let verdict = if stop.sessions > 0 { Verdict::SetAside(stop.id()) } else { Verdict::Keep };
@@ -399,7 +396,7 @@ impl OwnLog {
     }
 
     fn is_expired(&self, served: Time, now: Time) -> bool {
-        now.since(served) > self.policy.max_age_ms && !self.policy.rules.off(Rule::LogsExpire)
+        now.since(served) > self.policy.max_age_ms
     }
 
     fn forget_old(&mut self, now: Time) {
@@ -428,9 +425,6 @@ impl OwnLog {
     }
 
     fn missing(&self, stop: &Stop) -> Processes {
-        if self.policy.rules.off(Rule::AllLogs) {
-            return Processes::new();
-        }
         stop.missing(&self.summary.processes, &self.members)
     }
 
@@ -459,9 +453,7 @@ impl OwnLog {
                 stop.redundant_view().is_some_and(|view| report.redundant_views.contains(&view))
             };
             let alike = self.member_reports(observed).filter(is_alike).count();
-            let can_spare =
-                stop.can_spare(&missing, alike) && !self.policy.rules.off(Rule::SpareLog);
-            let wait_ms = if can_spare {
+            let wait_ms = if stop.can_spare(&missing, alike) {
                 SPARE_WAIT_MS.min(self.policy.wait_ms)
             } else if self.policy.restores_without_all && !stop.is_superseded {
                 self.policy.wait_ms
@@ -491,6 +483,6 @@ impl OwnLog {
         let stop = stops.max_by_key(|stop| stop.served)?;
         let latest = self.member_reports(observed).filter_map(|report| report.restoring).max();
         let must_wait = latest.is_some_and(|served| served.since(stop.served) > LATER_STOP_MS);
-        (!must_wait || self.policy.rules.off(Rule::LaterStopsFirst)).then_some(stop.id())
+        (!must_wait).then_some(stop.id())
     }
 }

@@ -7,7 +7,6 @@ use session::Time;
 
 use crate::limits::KNOWN_PROCESSES_MAX;
 use crate::membership::{MemberName, View};
-use crate::rules::{Rule, Rules};
 
 /// Processes by their start numbers, with their names.
 pub type Processes = BTreeMap<u64, MemberName>;
@@ -73,8 +72,7 @@ impl KnownProcesses {
     /// Adds what another member knows. The `members` of both still run, whatever it says.
     pub(super) fn merge(&mut self, other: Self, members: &Processes) {
         for (start, KnownProcess { name, seen, is_settled }) in other.0 {
-            let is_taken = is_settled || !Rules::default().off(Rule::ListsMerged);
-            if is_taken && !members.contains_key(&start) {
+            if !members.contains_key(&start) {
                 self.entry(start, &name, seen).is_settled |= is_settled;
             }
         }

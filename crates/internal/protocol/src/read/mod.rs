@@ -10,7 +10,6 @@ use session::{Session, SessionKey, SessionState, Time, VersionVector};
 use crate::cluster::Cluster;
 use crate::event::OpenOutcome;
 use crate::liveness::ClockState;
-use crate::rules::{Rule, Rules};
 use crate::store::{StateRef, Store};
 use crate::unavailable::{Claim, OutsideHolders, UnavailableReason};
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
@@ -53,7 +52,7 @@ impl ReadContext<'_> {
             }
             Some(StateRef::Alive(session)) => {
                 let good = is_authoritative
-                    && covers(self.cluster.rules, session, required)
+                    && session.version.covers_all(required)
                     && !session.is_idle(now);
                 let session = || Box::new(session.clone());
                 good.then(|| OpenOutcome::Session {
@@ -66,9 +65,7 @@ impl ReadContext<'_> {
                     Some(time) => time < now,
                     None => self.cluster.reachable_newcomers().next().is_none(),
                 };
-                let may_deny =
-                    is_authoritative || self.cluster.rules.off(Rule::OnlyAuthoritativeDeny);
-                (may_deny && nothing_to_ask).then_some(OpenOutcome::NotFound)
+                (is_authoritative && nothing_to_ask).then_some(OpenOutcome::NotFound)
             }
         }
     }
@@ -78,8 +75,7 @@ impl ReadContext<'_> {
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
             || !self.outside_holders.is_minority
-                && self.cluster.has_only_dead_owners(read.key.slot(), now)
-            || self.cluster.rules.off(Rule::OnlyAuthoritativeDeny);
+                && self.cluster.has_only_dead_owners(read.key.slot(), now);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let all_answered = self.has_all_answers_for(read, now);
         let time = self.cluster.clock_state.to_cluster(now);
@@ -179,7 +175,7 @@ impl ReadContext<'_> {
         all_answered: bool,
         now: Time,
     ) -> Option<ReadResult> {
-        let covered = covers(self.cluster.rules, session, &read.required);
+        let covered = session.version.covers_all(&read.required);
         let idle = session.is_idle(self.cluster.clock_state.to_cluster(now));
         if covered && !idle {
             return Some(ReadResult::Serve { lost: VersionVector::new() });
@@ -190,9 +186,6 @@ impl ReadContext<'_> {
         let lost = session.version.missing_from(&read.required);
         if let Some(answer) = self.await_writers(read, &lost, now) {
             return answer;
-        }
-        if self.cluster.rules.off(Rule::HonestLoss) {
-            return Some(ReadResult::Serve { lost: VersionVector::new() });
         }
         if !idle {
             let reason = self.why_uncertain(Claim::WritesLost(&lost), now);
@@ -224,12 +217,4 @@ impl ReadResult {
     pub(crate) const fn unavailable(reason: UnavailableReason) -> Self {
         Self::Final(OpenOutcome::Unavailable(reason))
     }
-}
-
-/// True if the copy has everything that the client has seen (rule K2).
-pub(crate) fn covers(rules: Rules, session: &Session, required: &VersionVector) -> bool {
-    if rules.off(Rule::VectorToken) {
-        return session.version.newest() >= required.newest();
-    }
-    session.version.covers_all(required)
 }

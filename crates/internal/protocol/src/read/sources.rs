@@ -4,7 +4,6 @@ use session::{HybridTime, Incarnation, Time, VersionVector};
 
 use super::{PendingRead, ReadContext, ReadResult};
 use crate::limits::RECONNECT_GRACE_MS;
-use crate::rules::Rule;
 use crate::store::StateRef;
 use crate::unavailable::UnavailableReason;
 
@@ -20,7 +19,6 @@ impl ReadContext<'_> {
             matches!(self.copy_for(read), Some(StateRef::Alive(session)) if session.is_idle(now));
         let missing = self.missing_writes(read);
         let needs_confirmation = self.cluster.may_have_lost_ownership(read.key.slot());
-        let asks_all = asks_all_owners && !self.cluster.rules.off(Rule::AskAll);
         let others =
             |peer: &Incarnation| *peer != self.cluster.local && self.cluster.is_reachable(*peer);
         let mut primary = true;
@@ -28,7 +26,7 @@ impl ReadContext<'_> {
         for owner in self.cluster.possible_holders(read.key.slot()).filter(others) {
             let can_confirm = needs_confirmation
                 && self.cluster.placement.is_newest_owner(read.key.slot(), owner);
-            if asks_all || idle || primary || can_confirm || missing.get(owner).is_some() {
+            if asks_all_owners || idle || primary || can_confirm || missing.get(owner).is_some() {
                 fetch_targets.push(owner);
             }
             primary = false;
@@ -100,14 +98,11 @@ impl ReadContext<'_> {
     /// not, except nodes that no request waits for any more.
     pub(super) fn has_all_answers_for(&self, read: &PendingRead, now: Time) -> bool {
         let slot = read.key.slot();
-        let spared = |rank: usize| rank > 0 && self.cluster.rules.off(Rule::AskAll);
         let is_known = self.cluster.placement.is_known(slot)
             || !self.cluster.may_return(self.cluster.joined(), now);
         is_known
-            && self.cluster.possible_holders(slot).enumerate().all(|(rank, source)| {
-                spared(rank)
-                    || self.has_answered(read, source)
-                    || self.cluster.is_presumed_dead(source, now)
+            && self.cluster.possible_holders(slot).all(|source| {
+                self.has_answered(read, source) || self.cluster.is_presumed_dead(source, now)
             })
     }
 

@@ -7,19 +7,17 @@ use crate::cluster::Cluster;
 use crate::counters::Counters;
 use crate::limits::SUPPLY_BYTES_MAX;
 use crate::message::{Message, Supply};
-use crate::rules::{Rule, Rules};
 use crate::store::{Digest, Store};
 
 /// Sends sessions to the peers that catch up, within a budget.
 #[derive(Clone, Hash)]
 pub(crate) struct Supplier {
     budget: ByteBudget,
-    rules: Rules,
 }
 
 impl Supplier {
-    pub(crate) fn new(bytes_per_second: u64, rules: Rules, now: Time) -> Self {
-        Self { budget: ByteBudget::new(bytes_per_second, now), rules }
+    pub(crate) fn new(bytes_per_second: u64, now: Time) -> Self {
+        Self { budget: ByteBudget::new(bytes_per_second, now) }
     }
 
     /// What a peer with these versions lacks.
@@ -35,8 +33,7 @@ impl Supplier {
         let mut supply = Supply::default();
         let mut bytes = 0;
         for (key, version) in wants {
-            let allowed = self.budget.allows(now) || self.rules.off(Rule::RepairBudget);
-            if bytes >= SUPPLY_BYTES_MAX || !allowed {
+            if bytes >= SUPPLY_BYTES_MAX || !self.budget.allows(now) {
                 supply.deferred.push(key);
                 continue;
             }

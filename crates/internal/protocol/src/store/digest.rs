@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use session::SessionKey;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::rules::{Rule, Rules};
 use crate::store::StateRef;
 
 /// A multiset hash: the exclusive-or of the hashes of its members. So each change costs one step,
@@ -43,7 +42,7 @@ impl Digest {
 /// The hash of one session: of key, version and last access while it is alive, of key and tombstone
 /// once it has ended. Equal versions mean equal values (rule R4), so the attributes are not hashed.
 // Rule last-access-in-digest (E3).
-pub(crate) fn of_state(seed: u64, rules: Rules, key: SessionKey, state: StateRef<'_>) -> Digest {
+pub(crate) fn of_state(seed: u64, key: SessionKey, state: StateRef<'_>) -> Digest {
     let mut bytes = HashInput::default();
     bytes.push(key.0);
     match state {
@@ -52,12 +51,9 @@ pub(crate) fn of_state(seed: u64, rules: Rules, key: SessionKey, state: StateRef
                 bytes.push(incarnation.0.to_le_bytes());
                 bytes.push(hlc.0.to_le_bytes());
             }
-            if !rules.off(Rule::DigestLastAccess) {
-                bytes.push(session.last_access.0.to_le_bytes());
-            }
+            bytes.push(session.last_access.0.to_le_bytes());
             bytes.digest(seed).with_ended(false)
         }
-        StateRef::Ended(_) if rules.off(Rule::TombstonesInDigests) => Digest::default(),
         // Rule tombstones-in-digests (T4).
         StateRef::Ended(tombstone) => {
             bytes.push(tombstone.deadline.0.to_le_bytes());
@@ -115,7 +111,7 @@ mod tests {
     use crate::fixtures::{NOW, key, session, written};
 
     fn of(key: SessionKey, state: StateRef<'_>) -> Digest {
-        of_state(7, Rules::default(), key, state)
+        of_state(7, key, state)
     }
 
     /// Tests rules last-access-in-digest (E3) and version-determines-content (R4): a change of
@@ -133,7 +129,7 @@ mod tests {
         }
         assert_ne!(hash(&plain), of(key(0, 1), StateRef::Alive(&plain)));
         assert_eq!(hash(&plain), hash(&session(1, NOW)));
-        let seed = of_state(8, Rules::default(), key(0, 0), StateRef::Alive(&plain));
+        let seed = of_state(8, key(0, 0), StateRef::Alive(&plain));
         assert_ne!(seed, all[0]);
     }
 

@@ -18,7 +18,6 @@ use session::{
     SessionKey, Slot, Time, Tombstone, VersionVector,
 };
 
-use crate::rules::{Rule, Rules};
 pub use digest::Digest;
 use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
@@ -123,7 +122,6 @@ impl SlotState {
 pub struct Store {
     first_slot: u16,
     seed: u64,
-    rules: Rules,
     slots: Vec<SlotState>,
     /// True for each slot that is not empty. A tick reads these few cache lines instead of `slots`.
     is_filled: Vec<bool>,
@@ -141,11 +139,10 @@ impl Store {
     /// An empty store for `slot_count` slots, beginning with `first_slot`. Only digests with the
     /// same `seed` can be compared.
     #[must_use]
-    pub fn new(first_slot: u16, slot_count: u16, seed: u64, rules: Rules) -> Self {
+    pub fn new(first_slot: u16, slot_count: u16, seed: u64) -> Self {
         Self {
             first_slot,
             seed,
-            rules,
             slots: (0..slot_count).map(|_| SlotState::default()).collect(),
             is_filled: vec![false; usize::from(slot_count)],
             root: Digest::default(),
@@ -192,8 +189,7 @@ impl Store {
     pub fn edition(&self, key: SessionKey, created: HybridTime) -> u16 {
         let Some(index) = self.index(key.slot()) else { return 0 };
         let slot = &self.slots[index];
-        let has_none = slot.edition == 0 && slot.editions.is_empty();
-        if has_none || self.rules.off(Rule::Editions) {
+        if slot.edition == 0 && slot.editions.is_empty() {
             return 0;
         }
         match slot.editions.get(&key) {
@@ -223,20 +219,8 @@ impl Store {
         }
     }
 
-    /// Replaces a tombstone by a live session, which every rule forbids.
-    #[cfg(feature = "mutants")]
-    pub(crate) fn replace(&mut self, delta: Delta) {
-        if let (Some(index), DeltaBody::Fragment(change)) =
-            (self.index(delta.key.slot()), delta.body)
-            && let Some(session) = change.into_session()
-        {
-            self.remove(index, delta.key);
-            self.put_session(index, delta.key, Box::new(session));
-        }
-    }
-
     fn end(&mut self, index: usize, key: SessionKey, end: Tombstone, now: Time) -> ApplyOutcome {
-        if now > end.deadline && !self.rules.off(Rule::DeadOnArrival) {
+        if now > end.deadline {
             return ApplyOutcome::Expired;
         }
         let held = self.slots[index].tombstones.get(key);
@@ -255,7 +239,7 @@ impl Store {
         change: SessionFragment,
         now: Time,
     ) -> ApplyOutcome {
-        if HybridClock::is_skewed(change.newest(), now) && !self.rules.off(Rule::SkewNack) {
+        if HybridClock::is_skewed(change.newest(), now) {
             return ApplyOutcome::FromFuture;
         }
         let session = match self.get(key) {
@@ -263,7 +247,7 @@ impl Store {
             Some(StateRef::Ended(tombstone)) => return ApplyOutcome::Ended(tombstone),
             Some(StateRef::Alive(session)) => session,
         };
-        if session.is_past_deadline(now) && !self.rules.off(Rule::DeadOnArrival) {
+        if session.is_past_deadline(now) {
             return ApplyOutcome::Expired;
         }
         if let Some(header) = change.header.as_ref().filter(|header| **header != session.header) {
@@ -271,7 +255,7 @@ impl Store {
             self.put_tombstone(index, key, tombstone);
             return ApplyOutcome::Merged(Effect::Ended);
         }
-        if !session.version.covers_all(&change.base) && !self.rules.off(Rule::BaseCheck) {
+        if !session.version.covers_all(&change.base) {
             return ApplyOutcome::MissingBase(session.version.clone());
         }
         if session.last_access >= change.last_access && session.version.covers_all(&change.version)
@@ -297,14 +281,9 @@ impl Store {
         now: Time,
     ) -> ApplyOutcome {
         let Some(session) = change.into_session() else {
-            return if self.rules.off(Rule::UnknownSession) {
-                ApplyOutcome::Merged(Effect::None)
-            } else {
-                ApplyOutcome::MissingBase(VersionVector::new())
-            };
+            return ApplyOutcome::MissingBase(VersionVector::new());
         };
-        let is_over = self.is_over(key, StateRef::Alive(&session), now);
-        if is_over && !self.rules.off(Rule::DeadOnArrival) {
+        if self.is_over(key, StateRef::Alive(&session), now) {
             return ApplyOutcome::Expired;
         }
         let is_successor =
@@ -340,9 +319,7 @@ impl Store {
         let Some(entry) = slot.sessions.get_mut(key) else {
             return;
         };
-        let hash = |session: &Session| {
-            digest::of_state(self.seed, self.rules, key, StateRef::Alive(session))
-        };
+        let hash = |session: &Session| digest::of_state(self.seed, key, StateRef::Alive(session));
         let old = hash(&entry.session);
         let bytes = memory_of(&entry.session);
         let class = slot.candidates.as_ref().map(|it| it.class_of(&entry.session));
@@ -448,7 +425,7 @@ impl Store {
     }
 
     fn hash(&self, key: SessionKey, state: StateRef<'_>) -> Digest {
-        digest::of_state(self.seed, self.rules, key, state)
+        digest::of_state(self.seed, key, state)
     }
 
     /// Changes that a copy at version `base` lacks of the session `key`; `None` if nothing is held.

@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 
 use session::{HybridTime, SKEW_MS_MAX, Session, SessionKey, Slot, Time};
 
-use super::{StateRef, Store};
-use crate::rules::Rule;
+use super::Store;
 use crate::store::Digest;
 
 impl Store {
@@ -135,11 +134,8 @@ impl Store {
             return (Vec::new(), false);
         };
         let slot = &self.slots[index];
-        let hidden = self.rules.off(Rule::TombstonesInDigests);
-        let mut entries = slot.after(after).filter_map(|(key, state)| match state {
-            StateRef::Ended(_) if hidden => None,
-            StateRef::Alive(_) | StateRef::Ended(_) => Some((key, self.hash(key, state).short())),
-        });
+        let mut entries =
+            slot.after(after).map(|(key, state)| (key, self.hash(key, state).short()));
         let page: Vec<_> = entries.by_ref().take(max).collect();
         let more = entries.next().is_some();
         (page, more)

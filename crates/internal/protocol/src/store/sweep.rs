@@ -3,7 +3,6 @@
 use session::{SKEW_MS_MAX, Session, SessionKey, Time};
 
 use super::Store;
-use crate::rules::Rule;
 
 /// Result of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,10 +59,7 @@ impl Store {
     // Rule keep-tombstones (T3): keep a tombstone until no node can hold the session alive,
     // whatever its clock says.
     fn sweep_tombstones(&mut self, now: Time, max: usize) -> usize {
-        let cutoff = match self.rules.off(Rule::TombstoneKept) {
-            true => Time(u64::MAX),
-            false => now.minus(2 * SKEW_MS_MAX),
-        };
+        let cutoff = now.minus(2 * SKEW_MS_MAX);
         if self.tombstones_due >= cutoff {
             return 0;
         }
@@ -75,10 +71,8 @@ impl Store {
                 let removed = tombstones.remove_before(cutoff, left);
                 left -= removed.len();
                 for (key, tombstone) in removed {
-                    if !self.rules.off(Rule::TombstoneKept) {
-                        let slot = &mut self.slots[index];
-                        slot.ended_until = slot.ended_until.max(tombstone.deadline);
-                    }
+                    let slot = &mut self.slots[index];
+                    slot.ended_until = slot.ended_until.max(tombstone.deadline);
                     self.note_removed(index, key, tombstone);
                 }
             }

@@ -175,7 +175,7 @@ fn bound_list_keys_max() {
 
 #[test]
 fn a_shard_holds_its_own_slots() {
-    let mut store = Store::new(1_024, 1_024, 7, Rules::default());
+    let mut store = Store::new(1_024, 1_024, 7);
     for (slot, held) in [(1_023, false), (1_024, true), (2_047, true), (2_048, false)] {
         assert_eq!(store.holds(key(slot, 0).slot()), held);
         let outcome = store.apply(whole(&session(1, NOW), key(slot, 0)), NOW);

@@ -13,7 +13,6 @@ use crate::limits::USER_LIMIT_GRACE_MS;
 use crate::message::{Commit, Lifecycle};
 use crate::options::UserLimit;
 use crate::profile::AppliedLimit;
-use crate::rules::{Rule, Rules};
 use crate::store::Store;
 
 /// The limit, and the users who may exceed it. Every owner comes to the same result.
@@ -25,15 +24,14 @@ pub(crate) struct UserLimits {
     ends_surplus: bool,
     /// A session that was replaced ends within this time, once the new one is acknowledged.
     wait_ms: u64,
-    rules: Rules,
     /// Users who may have too many sessions, and since when.
     over_limit: BTreeMap<SessionKey, Time>,
 }
 
 impl UserLimits {
-    pub(crate) const fn new(limit: Option<UserLimit>, ack_timeout_ms: u64, rules: Rules) -> Self {
+    pub(crate) const fn new(limit: Option<UserLimit>, ack_timeout_ms: u64) -> Self {
         let wait_ms = ack_timeout_ms + USER_LIMIT_GRACE_MS;
-        Self { limit, ends_surplus: true, wait_ms, rules, over_limit: BTreeMap::new() }
+        Self { limit, ends_surplus: true, wait_ms, over_limit: BTreeMap::new() }
     }
 
     /// Replaces the limit, and finds the users who exceed the new one.
@@ -130,7 +128,7 @@ impl UserLimits {
         }
         let time = cluster.clock_state.to_cluster(now);
         let devices = devices_of(store, user, time);
-        if devices.len() <= limit.sessions_max || self.rules.off(Rule::SurplusEnds) {
+        if devices.len() <= limit.sessions_max {
             self.over_limit.remove(&user);
             return Vec::new();
         }

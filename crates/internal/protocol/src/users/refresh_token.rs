@@ -9,7 +9,6 @@ use session::{
     SessionKey, Time, Tombstone,
 };
 
-use crate::rules::{Rule, Rules};
 use crate::store::{StateRef, Store};
 
 /// The key of the refresh token that started the session with these attributes.
@@ -54,8 +53,8 @@ pub(super) fn device_of(store: &Store, key: SessionKey) -> SessionKey {
 /// others that it started. The delta is the end of a session, or a live copy of one that
 /// has ended: the node that ended it without a copy could not know which.
 // Rules end-without-copy (D7), refresh-token-ends (D10).
-pub(crate) fn linked_ends(store: &Store, rules: Rules, delta: &Delta, now: Time) -> Vec<Delta> {
-    if delta.key.is_user() || rules.off(Rule::RefreshTokenEnds) {
+pub(crate) fn linked_ends(store: &Store, delta: &Delta, now: Time) -> Vec<Delta> {
+    if delta.key.is_user() {
         return Vec::new();
     }
     match &delta.body {

@@ -8,7 +8,6 @@ use session::{
 };
 
 use super::refresh_token::{device_of, latest_refresh_token_deadline, started_by};
-use crate::rules::{Rule, Rules};
 use crate::store::{StateRef, Store};
 
 /// The live sessions for which the key of a user stands, or the key of a [`Population`].
@@ -52,7 +51,6 @@ pub(crate) fn ends_of_user(store: &Store, user: SessionKey, all: Tombstone) -> V
 // Rules sign-out-everywhere (D8), refresh-token-ends (D10), sign-out-everybody (D16).
 pub(crate) fn sign_out_tombstone(
     store: &Store,
-    rules: Rules,
     key: SessionKey,
     header: &SessionHeader,
     attributes: &AttributeMap,
@@ -60,7 +58,7 @@ pub(crate) fn sign_out_tombstone(
     if store.tombstones() == 0 {
         return None;
     }
-    let cause = end_of_user(store, rules, header, attributes).or_else(|| {
+    let cause = end_of_user(store, header, attributes).or_else(|| {
         let everybody = Population::of(header, attributes)?.key_in(key.slot());
         tombstone_under(store, everybody).filter(|all| all.ends_session_of(header.created))
     })?;
@@ -70,15 +68,13 @@ pub(crate) fn sign_out_tombstone(
 /// The tombstone of the user or of the refresh token, if it ends this session.
 fn end_of_user(
     store: &Store,
-    rules: Rules,
     header: &SessionHeader,
     attributes: &AttributeMap,
 ) -> Option<Tombstone> {
     let user = header.user.as_ref()?.key();
     let all = tombstone_under(store, user).filter(|all| all.ends_session_of(header.created));
-    let refresh_token = started_by(attributes)
-        .filter(|refresh_token| refresh_token.prefix() == user.prefix())
-        .filter(|_| !rules.off(Rule::RefreshTokenEnds));
+    let refresh_token =
+        started_by(attributes).filter(|refresh_token| refresh_token.prefix() == user.prefix());
     all.or_else(|| tombstone_under(store, refresh_token?))
 }
 

@@ -140,7 +140,7 @@ fn digests_of_slots_that_a_node_does_not_own_are_ignored() {
         _ => None,
     });
     net.log.clear();
-    let mut digests = protocol::Store::new(0, Slot::COUNT, 1, protocol::Rules::default());
+    let mut digests = protocol::Store::new(0, Slot::COUNT, 1);
     digests.apply(end_delta(foreign, net.now.plus(1_000)), net.now);
     let slots = vec![(foreign.slot(), digests.root())];
     net.inject(1, 0, Message::Digests { round, slots });

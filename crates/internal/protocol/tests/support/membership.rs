@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use protocol::wire::WIRE_VERSION;
 use protocol::{
-    CommandError, Copies, MembershipCommand, MembershipState, Node, Options, Rules, View, Zone,
+    CommandError, Copies, MembershipCommand, MembershipState, Node, Options, View, Zone,
 };
 use session::{Incarnation, SessionKey, Slot};
 
@@ -55,7 +55,7 @@ impl Net {
     ) -> Self {
         let mut net = Self::down(count + more, options);
         net.membership = Some(Membership {
-            membership_state: MembershipState::new(SLOTS, Rules::default()),
+            membership_state: MembershipState::new(SLOTS),
             index: 0,
             auto_deliver: true,
             views: Vec::new(),

@@ -158,7 +158,7 @@ fn commit(lifecycle: Lifecycle, level: Ack) -> Commit {
 }
 
 fn digest(key: u8) -> Digest {
-    let mut store = protocol::Store::new(0, Slot::COUNT, 1, protocol::Rules::default());
+    let mut store = protocol::Store::new(0, Slot::COUNT, 1);
     let delta = session().extract(SessionKey([key; 16]), &VersionVector::new());
     store.apply(delta, NOW.plus(10));
     store.root()

@@ -34,7 +34,7 @@ struct Log {
 
 impl Log {
     fn new() -> Self {
-        Self { membership_state: MembershipState::new(SLOTS, Rules::default()), index: 0 }
+        Self { membership_state: MembershipState::new(SLOTS), index: 0 }
     }
 
     /// A cluster with these synced members and this number of copies.
@@ -177,7 +177,7 @@ fn a_join_of_the_same_name_removes_the_earlier_process() {
 #[test]
 fn bound_members_max() {
     let mut log = Log::new();
-    log.membership_state = MembershipState::new(1, Rules::default());
+    log.membership_state = MembershipState::new(1);
     log.ok(begin(1, 1));
     for number in 0..Incarnation::MEMBERS_MAX {
         log.ok(join(&number.to_string(), 1));
@@ -355,14 +355,14 @@ fn a_state_can_continue_from_a_view() {
     let mut log = Log::of(&["a", "b", "c"], 2);
     log.ok(join("d", 1));
     let view = log.view().clone();
-    log.membership_state = MembershipState::of_view(view.clone(), SLOTS, Rules::default());
+    log.membership_state = MembershipState::of_view(view.clone(), SLOTS);
     assert_eq!(log.view(), &view);
     assert_eq!(log.membership_state.unsynced().count(), 4);
     log.ok(recover(2, [log.incarnation("a")]));
     log.sync();
     assert_eq!(log.layouts(), ["a"]);
     log.refuses(MembershipCommand::Resize { copies: copies(2) }, CommandError::NoChange);
-    let begun = MembershipState::of_view(Log::new().membership_state.view, SLOTS, Rules::default());
+    let begun = MembershipState::of_view(Log::new().membership_state.view, SLOTS);
     assert_eq!(begun.wanted, Copies::All);
 }
 

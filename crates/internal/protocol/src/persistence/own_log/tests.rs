@@ -8,12 +8,7 @@ const HOUR_MS: u64 = 3_600_000;
 const WAIT_MS: u64 = 120_000;
 
 fn policy() -> RestorePolicy {
-    RestorePolicy {
-        max_age_ms: HOUR_MS,
-        wait_ms: WAIT_MS,
-        restores_without_all: false,
-        rules: Rules::default(),
-    }
+    RestorePolicy { max_age_ms: HOUR_MS, wait_ms: WAIT_MS, restores_without_all: false }
 }
 
 fn name(start: u64) -> MemberName {

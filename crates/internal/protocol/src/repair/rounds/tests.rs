@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::fixtures::{NOW, key, session, whole};
-use crate::rules::Rules;
 use crate::store::Store;
 
 const PEER: Incarnation = Incarnation(2);
@@ -10,7 +9,7 @@ const INTERVAL_MS: u64 = 10_000;
 
 /// A store without sessions, and one with a session in the first slot.
 fn stores() -> [Store; 2] {
-    let mut stores = [0, 0].map(|seed| Store::new(0, 64, seed, Rules::default()));
+    let mut stores = [0, 0].map(|seed| Store::new(0, 64, seed));
     stores[1].apply(whole(&session(1, NOW), key(0, 1)), NOW);
     stores
 }
