@@ -106,7 +106,7 @@ fn a_writer_of_symfonys_lock_is_alone_across_nodes() {
     const WRITER: usize = 100;
     const TURNS: usize = 10;
     for mode in MODES {
-        let nodes = start_all(&mut cluster_commands(3, mode, &[]));
+        let nodes = start_all(&mut cluster_commands(3, mode, &[("REPLICA__RESP__WAIT_MAX", "1m")]));
         add_former_reader(&mut nodes[0].client());
         let holders = AtomicUsize::new(0);
         let turns = [AtomicUsize::new(0), AtomicUsize::new(0)];
@@ -118,11 +118,12 @@ fn a_writer_of_symfonys_lock_is_alone_across_nodes() {
             while !is_over() {
                 let (take, weight) = [(SYMFONY_WRITE, WRITER), (SYMFONY_READ, 1)][count % 2];
                 let token = format!("{visitor}-{count}");
-                if client.call(["EVALSHA", take, "1", "k", "0", &token, "900000"]).unwrap()
-                    == Reply::Null
-                {
+                let reply =
+                    client.call(["EVALSHA", take, "1", "k", "0", &token, "900000"]).unwrap();
+                if reply == Reply::Null {
                     continue;
                 }
+                assert_eq!(reply, Reply::Integer(1));
                 let others = holders.fetch_add(weight, Ordering::SeqCst);
                 overlaps += usize::from(others > 0 && others + weight > WRITER);
                 client.call(["EVALSHA", SYMFONY_RENEW, "1", "k", "0", &token, "900000"]).unwrap();
