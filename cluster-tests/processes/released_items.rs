@@ -285,3 +285,17 @@ fn release_80bcff4c() {
     methods!(replica_stores::ReplicaStore: with_rolling_sessions);
     let _ = |session: &replica::Session, key: replica::Register<u64>| session.take(key);
 }
+
+/// The documentation hides these, but they were released.
+async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
+    methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys
+        counts delete delete_if_equal discard expire expire_life get get_and_delete get_and_expire
+        get_and_set get_with_life hash hash_remove hash_set hash_values holds_keys increment
+        is_member is_sealed is_upgraded kind may_hold members messages peek publish remove_members
+        remove_scores rename scan score scores seal_if_final set set_scores shared_lock summary
+        take_turn ttl used_databases with_stopped_clock);
+    if let Ok(mut turn) = keys.take_turn(key).await {
+        turn.keep().await;
+        turn.finish();
+    }
+}

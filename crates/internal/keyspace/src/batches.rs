@@ -41,7 +41,7 @@ impl<H: Host> Keyspace<H> {
         distinct.sort_unstable();
         let until = Instant::now() + self.0.settings.wait_max;
         for key in distinct {
-            turns.0.push(self.take_turn(key, until).await?);
+            turns.0.push(self.take_turn_until(key, until).await?);
         }
         Ok(turns)
     }

@@ -20,6 +20,7 @@
 //! meaning    entry: what the records of a name mean together
 //! layout     record, elements, counters, number: the attributes of a record
 //! host       sessions maps keys and records onto users and sessions; host is the node that has them
+//! released   former_names keeps the methods that programs may still call
 //! ```
 
 mod additions;
@@ -30,6 +31,7 @@ mod elements;
 mod entry;
 mod events;
 mod eviction;
+mod former_names;
 mod hashes;
 mod host;
 mod inspection;
@@ -68,6 +70,7 @@ pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MA
 pub use self::locks::SharedLock;
 pub use self::sessions::RecordId;
 pub use self::sorted_sets::{ScoreCounts, ScoreIf};
+pub use self::turns::Turn;
 
 /// The keys of all databases. Clones share them, and keep the node running.
 #[derive(Clone)]

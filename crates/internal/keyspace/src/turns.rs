@@ -24,7 +24,7 @@ use crate::writing::{Attempt, Creation, NewRecord, ending};
 use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
 /// The right to run one script. Dropping it lets the next script run.
-pub(crate) struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>);
+pub struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>);
 
 /// Which turns the commands of a handle take.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl<H: Host> Keyspace<H> {
     /// Waits until no other script in the cluster has the turn of this key. If even the memory that
     /// is reserved for leases is full, the turn excludes only the scripts of this node: a script must
     /// still be able to release a lock.
-    pub(crate) async fn take_turn(&self, key: Key<'_>, until: Instant) -> Result<Turn<H>> {
+    pub(crate) async fn take_turn_until(&self, key: Key<'_>, until: Instant) -> Result<Turn<H>> {
         self.plain().wait_for_turn(self.queue_of(key), until, || true).await
     }
 
@@ -183,7 +183,7 @@ impl<H: Host> Keyspace<H> {
 impl<H: Host> Turn<H> {
     /// Renews the lease if that is due. Call it before each command. False if another node may have
     /// the turn by now.
-    pub(crate) async fn keep(&mut self) -> bool {
+    pub async fn keep(&mut self) -> bool {
         let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return true };
         if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
             return true;
@@ -215,7 +215,7 @@ impl<H: Host> Turn<H> {
 
     /// Ends the turn, and keeps the lease for a moment. A client that sends one script after the
     /// other then counts as a queue, and lets the other nodes in as a queue does.
-    pub(crate) fn finish(self) {
+    pub fn finish(self) {
         // A command may be dropped after its runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let queue = OwnedMutexGuard::mutex(&self.0).clone();
@@ -255,13 +255,16 @@ mod tests {
     async fn a_turn_excludes_other_nodes_until_it_ends() {
         let host = TestHost::new();
         let [here, there] = [host.keyspace(), host.keyspace()];
-        let turn = here.take_turn(KEY, soon()).await.unwrap();
+        let turn = here.take_turn_until(KEY, soon()).await.unwrap();
         for keys in [&here, &there] {
-            assert_eq!(keys.take_turn(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+            assert_eq!(
+                keys.take_turn_until(KEY, soon()).await.err(),
+                Some(KeyspaceError::NotReady)
+            );
         }
-        assert!(there.take_turn(Key { database: 1, ..KEY }, soon()).await.is_ok());
+        assert!(there.take_turn_until(Key { database: 1, ..KEY }, soon()).await.is_ok());
         drop(turn);
-        assert!(there.take_turn(KEY, soon()).await.is_ok());
+        assert!(there.take_turn_until(KEY, soon()).await.is_ok());
         assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
         assert!(here.0.queues.lock().unwrap().is_empty());
     }
@@ -270,15 +273,15 @@ mod tests {
     async fn a_lease_expires_unless_its_script_goes_on() {
         let host = TestHost::new();
         let [here, there] = [host.keyspace(), host.keyspace()];
-        let mut turn = here.take_turn(KEY, soon()).await.unwrap();
+        let mut turn = here.take_turn_until(KEY, soon()).await.unwrap();
         let most_of_it = Duration::from_millis(LEASE_MS - 1);
         host.advance_clock(most_of_it);
         turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
         assert!(turn.keep().await);
         host.advance_clock(most_of_it);
-        assert_eq!(there.take_turn(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+        assert_eq!(there.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
         host.advance_clock(most_of_it);
-        assert!(there.take_turn(KEY, soon()).await.is_ok());
+        assert!(there.take_turn_until(KEY, soon()).await.is_ok());
         turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
         assert!(!turn.keep().await);
     }
@@ -303,11 +306,11 @@ mod tests {
     async fn a_busy_node_lets_another_one_in() {
         let host = TestHost::new();
         let [busy, other] = [host.keyspace(), host.keyspace()];
-        let first = busy.take_turn(KEY, soon()).await.unwrap();
+        let first = busy.take_turn_until(KEY, soon()).await.unwrap();
         let stream = async {
             first.finish();
             loop {
-                if let Ok(turn) = busy.take_turn(KEY, soon()).await {
+                if let Ok(turn) = busy.take_turn_until(KEY, soon()).await {
                     sleep(PAUSE_MIN).await;
                     turn.finish();
                 }
@@ -315,7 +318,7 @@ mod tests {
         };
         let has_turn = async {
             for _ in 0..50 {
-                if other.take_turn(KEY, soon()).await.is_ok() {
+                if other.take_turn_until(KEY, soon()).await.is_ok() {
                     return true;
                 }
             }

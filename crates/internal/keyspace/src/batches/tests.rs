@@ -248,7 +248,7 @@ async fn turns_are_taken_in_one_order_and_only_for_the_first_keys() {
     let last = here.take_turns(&[key("b")]).await.unwrap();
     let reversed = [key("b"), key("a"), key("b")];
     let (waited, first) = tokio::join!(there.take_turns(&reversed), async {
-        here.take_turn(key("a"), Instant::now() + TestHost::WAIT_MAX / 10).await
+        here.take_turn_until(key("a"), Instant::now() + TestHost::WAIT_MAX / 10).await
     });
     assert_eq!(first.err(), Some(KeyspaceError::NotReady), "the other node holds the first key");
     assert_eq!(waited.err(), Some(KeyspaceError::NotReady));
