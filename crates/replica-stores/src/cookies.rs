@@ -8,8 +8,8 @@
 //! Set-Cookie: id.fallback=NEW|OLD
 //! ```
 //!
-//! Where the library would remove a malformed cookie, `NEW` is empty: the browser has no session,
-//! and the library does not see that cookie again.
+//! Where the library would remove a malformed cookie, `id.hidden=|OLD` hides that cookie from the
+//! library instead. Under the name of the fallback, a late response would wipe a new session.
 //!
 //! With [`ReplicaStore::with_spare_cookies`], the same holds for the first requests of a browser's
 //! pages, with an empty `OLD`.
@@ -61,6 +61,7 @@ impl Sender {
 pub(crate) struct SessionCookies {
     name: &'static str,
     fallback_name: String,
+    hidden_name: String,
     user_name: String,
     sender: Sender,
     has_spare_cookies: bool,
@@ -68,11 +69,13 @@ pub(crate) struct SessionCookies {
     sent: Option<String>,
     /// True if the request has a fallback, whether it counts or not.
     has_fallback: bool,
+    /// The same for `id.hidden`.
+    has_hidden: bool,
     /// The value of `id.user`.
     user: Option<SessionHandle>,
     /// True if the browser has a signed-in session that the request lacks.
     has_withheld_user: bool,
-    /// The `Cookie` header for the library, if the fallback counts.
+    /// The `Cookie` header for the library, if the fallback or `id.hidden` counts.
     pub(crate) replaced_header: Option<String>,
 }
 
@@ -88,23 +91,29 @@ impl SessionCookies {
         let cookies: Vec<_> = headers.flat_map(|header| header.split(';')).map(str::trim).collect();
         let find = |name| cookies.iter().find_map(|cookie| value_of(cookie, name));
         let fallback_name = format!("{name}.fallback");
+        let hidden_name = format!("{name}.hidden");
         let user_name = format!("{name}.user");
         let sent = find(name);
         let fallback = find(&fallback_name).and_then(|value| value.split_once(SEPARATOR));
-        let counting = fallback.filter(|(new, old)| match sent {
-            Some(sent) => sent == *old,
-            None => !new.is_empty(),
-        });
-        let replaced_header = counting.map(|(new, _)| with_value(&cookies, name, new));
+        let hidden = find(&hidden_name).and_then(|value| value.strip_prefix(SEPARATOR));
+        let replaced_header = match fallback {
+            Some((new, old)) if sent.is_none() || sent == Some(old) => {
+                Some(with_value(&cookies, name, new))
+            }
+            _ if sent.is_some() && sent == hidden => Some(with_value(&cookies, name, "")),
+            _ => None,
+        };
         Self {
             name,
             sender,
             has_spare_cookies: store.has_spare_cookies,
             sent: sent.map(str::to_owned),
             has_fallback: fallback.is_some(),
+            has_hidden: hidden.is_some(),
             user: find(&user_name).and_then(|handle| handle.parse().ok()),
             has_withheld_user: false,
             fallback_name,
+            hidden_name,
             user_name,
             replaced_header,
         }
@@ -145,10 +154,11 @@ impl SessionCookies {
         }
     }
 
-    /// True if one of these `Set-Cookie` values is for the session cookie or its fallback.
+    /// True if one of these `Set-Cookie` values is for the session cookie, or stands in for it.
     pub(crate) fn are_among<'h>(&self, headers: impl Iterator<Item = &'h [u8]>) -> bool {
         let mut names = headers.filter_map(|header| header.split(|byte| *byte == b'=').next());
-        names.any(|name| name == self.name.as_bytes() || name == self.fallback_name.as_bytes())
+        let own = [self.name, &self.fallback_name, &self.hidden_name].map(str::as_bytes);
+        names.any(|name| own.contains(&name))
     }
 
     /// The `Set-Cookie` values to send instead of `headers`; `None` if they stay as they are.
@@ -175,7 +185,7 @@ impl SessionCookies {
 
     /// The cookies to set instead of the library's. `own` is its value with the attributes.
     fn replace(&self, own: &str, observed: &Observed) -> Vec<String> {
-        let Self { name, fallback_name, user_name, .. } = self;
+        let Self { name, fallback_name, hidden_name, user_name, .. } = self;
         let (new, attributes) = own.split_at(own.find(';').unwrap_or(own.len()));
         let may_be_late = observed.is_stale() || self.replaced_header.is_some();
         let may_get_user = self.sender == Sender::OwnPage || self.has_withheld_user;
@@ -188,7 +198,7 @@ impl SessionCookies {
             let is_malformed = new.is_empty() && !old.is_empty() && !observed.has_looked_up;
             if is_malformed {
                 let attributes = without(&without(attributes, "Max-Age"), "Expires");
-                return vec![format!("{fallback_name}={SEPARATOR}{old}{attributes}")];
+                return vec![format!("{hidden_name}={SEPARATOR}{old}{attributes}")];
             }
             let fallback = format!("{fallback_name}={new}{SEPARATOR}{old}{attributes}");
             return Vec::from_iter(observed.has_written.then_some(fallback));
@@ -196,6 +206,9 @@ impl SessionCookies {
         let mut cookies = vec![format!("{name}={own}")];
         if self.has_fallback || self.may_be_withheld() {
             cookies.push(removal(fallback_name, attributes));
+        }
+        if self.has_hidden {
+            cookies.push(removal(hidden_name, attributes));
         }
         match observed
             .signed_in

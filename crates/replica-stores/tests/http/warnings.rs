@@ -135,3 +135,18 @@ async fn a_malformed_cookie_reaches_the_library_only_once() {
     assert_eq!(jar.ok(&site, "/get:user/get:cart").await, "adabook");
     assert!(jar.0.keys().eq(["id"]), "{jar:?}");
 }
+
+#[tokio::test]
+async fn a_late_response_to_a_malformed_cookie_keeps_the_new_session() {
+    let store = default_store(&Replica::local().await.unwrap());
+    let site = Site::tower(store.clone(), &Setup::new(Some(&store)));
+    for (write, read, value) in
+        [("/set:cart=book", "/get:cart", "book"), (LOGIN, "/get:user", "ada")]
+    {
+        let mut jar = Jar([("id".to_owned(), "malformed".to_owned())].into());
+        let late = jar.request(&site, "GET", "/").await;
+        jar.ok(&site, write).await;
+        jar.receive(late);
+        assert_eq!(jar.ok(&site, read).await, value);
+    }
+}
