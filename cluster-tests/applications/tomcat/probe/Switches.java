@@ -29,6 +29,7 @@ final class Switches {
         Probe.check("a request across the switch stores only its own changes", this::slowRequest);
         Probe.check("a request during a logout copies nothing for the switch", this::slowLogout);
         Probe.check("a timeout on one old Tomcat ends no session after the switch", this::oldTimeout);
+        Probe.check("an outage in the switch neither ends a session nor undoes a logout", this::outage);
     }
 
     private Site deployWithValve() throws Exception {
@@ -82,6 +83,30 @@ final class Switches {
         copying.manager(A).findSession(browser.id()).setMaxInactiveInterval(1);
         Probe.await("B hears of the end", () -> copying.manager(B).findSession(browser.id()) == null);
         Probe.expect("ada", switched.get(A, "account"));
+    }
+
+    /** The old Tomcats lose their node while the new ones serve already. */
+    private void outage() throws Exception {
+        Site before = delta.deploy();
+        Relay relay = new Relay(ours.nodes.get(A));
+        List<String> log = listenTo(before);
+        Site copying = restartWithValve(before, relay);
+        Probe.await("both have copied", () -> log.size() >= 2);
+        Browser staying = copying.browser().signIn(A, A);
+        Browser leaving = copying.browser().signIn(A, A);
+        Site after = ours.deploy(copying.path, context -> {});
+        Probe.expect("ada", staying.copyFor(after).get(A, "account"));
+        Probe.expect("ada", leaving.copyFor(after).get(A, "account"));
+
+        relay.mode = Relay.Mode.CLOSE;
+        leaving.run(A, "logout");
+        copying.manager(A).findSession(staying.id()).setMaxInactiveInterval(1);
+        Probe.await("B hears of the end", () -> copying.manager(B).findSession(staying.id()) == null);
+        log.clear();
+        relay.mode = Relay.Mode.PASS;
+        Probe.await("both have caught up", () -> log.size() >= 2);
+        Probe.expect("ada form", staying.copyFor(after).get(A, "account") + " "
+                + leaving.copyFor(after).get(A, "account"));
     }
 
     private void switchOver() throws Exception {

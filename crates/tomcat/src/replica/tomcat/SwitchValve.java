@@ -9,7 +9,6 @@ import jakarta.servlet.http.HttpSessionListener;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.catalina.LifecycleException;
 import org.apache.catalina.Manager;
@@ -32,8 +31,8 @@ public final class SwitchValve extends ValveBase {
     /** This package delivers the messages of the other Tomcats. */
     private static final String CLUSTER_PACKAGE = "org.apache.catalina.tribes.";
 
-    /** The ids whose state on the node is out of date. An id without a session is deleted there. */
-    private final Set<String> backlog = ConcurrentHashMap.newKeySet();
+    /** The ids whose state on the node is out of date. Each has the call to repeat. */
+    private final Map<String, Runnable> backlog = new ConcurrentHashMap<>();
 
     private String node = NodeClient.DEFAULT_NODE;
     private String passwordFile;
@@ -94,9 +93,9 @@ public final class SwitchValve extends ValveBase {
                 hasCopiedAll = true;
             }
             isBehind = false;
-            for (String id : backlog) {
-                backlog.remove(id);
-                if (!update(id, null)) {
+            for (String id : backlog.keySet()) {
+                backlog.remove(id).run();
+                if (isBehind) {
                     return;
                 }
             }
@@ -152,23 +151,23 @@ public final class SwitchValve extends ValveBase {
         }
     }
 
-    /** Returns false if the id has gone to the backlog. */
-    private boolean update(String id, Map<String, byte[]> before) {
+    /** The update goes to the backlog if the node cannot answer. */
+    private void update(String id, Map<String, byte[]> before) {
         try {
             if (!isBehind) {
                 Session session = context.getManager().findSession(id);
-                if (session == null) {
-                    export.delete(id);
-                } else {
+                if (session != null) {
                     export.copy(session, before);
+                } else if (!export.isTakenOver(id)) {
+                    export.delete(id);
                 }
-                return true;
+                return;
             }
         } catch (IOException | NodeUnavailableException e) {
             fallBehind(e);
         }
-        backlog.add(id);
-        return false;
+        // An earlier update covers this one, and a deletion must stay.
+        backlog.putIfAbsent(id, () -> update(id, before));
     }
 
     /** The deletion goes to the backlog if the node cannot answer. */
@@ -181,7 +180,7 @@ public final class SwitchValve extends ValveBase {
         } catch (NodeUnavailableException e) {
             fallBehind(e);
         }
-        backlog.add(id);
+        backlog.put(id, () -> delete(id, deletion));
     }
 
     private void fallBehind(Exception cause) {
@@ -199,9 +198,15 @@ public final class SwitchValve extends ValveBase {
                 return;
             }
             String id = event.getSession().getId();
-            if (!hasTimedOut(id)) {
-                delete(id, () -> logOut(id, event.getSession().getCreationTime()));
+            if (hasTimedOut(id)) {
+                // Frees the fields that a waiting update holds.
+                backlog.replace(id, () -> update(id, null));
+                return;
             }
+            long created = event.getSession().getCreationTime();
+            boolean isFromOtherTomcat = StackWalker.getInstance().walk(frames -> frames.anyMatch(
+                    frame -> frame.getClassName().startsWith(CLUSTER_PACKAGE)));
+            delete(id, () -> logOut(id, created, isFromOtherTomcat));
         }
 
         @Override
@@ -226,9 +231,7 @@ public final class SwitchValve extends ValveBase {
          * A restart resets the idle times, so a timeout on another Tomcat may look like a logout.
          * Once sessions are taken over, that Tomcat has a valve too, and knows better.
          */
-        private void logOut(String id, long created) {
-            boolean isFromOtherTomcat = StackWalker.getInstance().walk(frames -> frames.anyMatch(
-                    frame -> frame.getClassName().startsWith(CLUSTER_PACKAGE)));
+        private void logOut(String id, long created, boolean isFromOtherTomcat) {
             if (!isFromOtherTomcat || !export.isTakenOver(id)) {
                 export.logOut(id, created);
             }
