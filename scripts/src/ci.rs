@@ -119,11 +119,17 @@ pub(crate) fn select<'a>(
     names: &[String],
 ) -> Result<Vec<(&'a str, Step)>> {
     let known: Vec<&str> = all.iter().map(|(name, _)| *name).collect();
+    let mut chosen = Vec::new();
     for name in names {
-        ensure!(known.contains(&name.as_str()), "no step {name:?}; there are {}", known.join(", "));
+        let step = match name.as_str() {
+            // The name of this step in release 0.3.0.
+            "slips" => "misconfigurations",
+            other => other,
+        };
+        ensure!(known.contains(&step), "no step {name:?}; there are {}", known.join(", "));
+        chosen.push(step);
     }
-    let is_chosen = |step: &str| names.is_empty() || names.iter().any(|name| name == step);
-    Ok(all.iter().filter(|(name, _)| is_chosen(name)).copied().collect())
+    Ok(all.iter().filter(|(name, _)| chosen.is_empty() || chosen.contains(name)).copied().collect())
 }
 
 /// Runs all steps, even after a failure, and prints a table of the results.
@@ -289,6 +295,12 @@ mod tests {
         assert_eq!(chosen.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["fmt", "tidy"]);
         let error = select(STEPS, &["chaos".to_owned()]).unwrap_err().to_string();
         assert!(error.starts_with("no step \"chaos\"; there are fmt, clippy"), "{error}");
+    }
+
+    #[test]
+    fn a_renamed_step_keeps_its_released_name() {
+        let chosen = select(LONG_STEPS, &["slips".to_owned()]).unwrap();
+        assert_eq!(chosen.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["misconfigurations"]);
     }
 
     #[test]
