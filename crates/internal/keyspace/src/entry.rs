@@ -1,14 +1,19 @@
 //! What the records of one name mean together. Concurrent creations leave several.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use session::{AttributeName, AttributeValue, Edit, Time};
+use session::{AttributeName, Edit, Time};
 
 use crate::counters::{self, Counters};
 use crate::limits::EMPTY_REUSED_MS;
 use crate::record::{self, NEVER, Record, Role, VALUE};
 use crate::{KeyspaceError, Kind, Result};
+
+/// The contents of the registers of a hash. They are borrowed, so that a command for one field does
+/// not pay for the size of the other fields.
+pub(crate) type Registers<'a> = BTreeMap<AttributeName, Cow<'a, [u8]>>;
 
 /// The state of a name at one time. Each list has the newest record first.
 #[derive(Debug, Default)]
@@ -109,11 +114,11 @@ impl Entry {
 
     /// The latest content of each register of a hash, with or without a field. That of a field
     /// includes what was added to it.
-    pub(crate) fn registers(&self) -> Result<BTreeMap<AttributeName, AttributeValue>> {
+    pub(crate) fn registers(&self) -> Result<Registers<'_>> {
         self.expect(Kind::Hash)?;
-        let mut latest: BTreeMap<AttributeName, (&Record, AttributeValue)> = BTreeMap::new();
+        let mut latest: BTreeMap<AttributeName, (&Record, Cow<'_, [u8]>)> = BTreeMap::new();
         for record in &self.live {
-            for (name, content) in record.data.present() {
+            for (name, content) in record.data.registers() {
                 let held = latest.get(&name);
                 if held.is_none_or(|(other, _)| other.stamp_of(&name) < record.stamp_of(&name)) {
                     latest.insert(name, (record, content));
@@ -121,20 +126,18 @@ impl Entry {
             }
         }
         let counters = Counters::of_key(&self.live);
-        let with_sum = |name: &AttributeName, content: &AttributeValue| {
-            let (field, value) =
-                record::read_field(name, content).filter(|_| !counters.is_empty())?;
-            let sum = counters.sum(name, Some(value))?;
-            let Edit::SetRegister(_, content) = record::write_field(field, &sum) else {
-                return None;
-            };
-            Some(AttributeValue::Register(content))
-        };
-        let registers = latest.into_iter().map(|(name, (_, content))| {
-            let content = with_sum(&name, &content).unwrap_or(content);
-            (name, content)
-        });
-        Ok(registers.collect())
+        let mut registers = Registers::new();
+        for (name, (_, mut content)) in latest {
+            if !counters.is_empty()
+                && let Some((field, value)) = record::read_field(&name, &content)
+                && let Some(sum) = counters.sum(&name, Some(value))
+                && let Edit::SetRegister(_, summed) = record::write_field(field, &sum)
+            {
+                content = Cow::Owned(summed.bytes().to_vec());
+            }
+            registers.insert(name, content);
+        }
+        Ok(registers)
     }
 
     pub(crate) fn members(&self) -> Result<BTreeSet<&[u8]>> {

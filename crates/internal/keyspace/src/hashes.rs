@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use session::{AttributeKind, AttributeName, AttributeValue, Edit};
+use session::{AttributeKind, AttributeName, Edit};
 
 use crate::claims::WithoutTurn;
 use crate::counters::Counters;
-use crate::entry::Entry;
+use crate::entry::{Entry, Registers};
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::record::{NEVER, field_register, read_field, write_field};
 use crate::writing::{Attempt, Restarts};
@@ -18,9 +18,24 @@ const REGISTER_BYTES: usize = 24;
 impl<H: Host> Keyspace<H> {
     /// All fields with their values.
     pub async fn hash(&self, key: Key<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let registers = self.entry(key).await?.registers()?;
-        let fields = registers.iter().filter_map(|(name, content)| read_field(name, content));
-        Ok(fields.map(|(field, value)| (field.to_vec(), value.to_vec())).collect())
+        let mut pairs = Vec::new();
+        self.visit_hash(key, |field, value| pairs.push((field.to_vec(), value.to_vec()))).await?;
+        Ok(pairs)
+    }
+
+    /// Calls `visit` with each field and its value, so that the caller copies only what it needs.
+    pub async fn visit_hash(
+        &self,
+        key: Key<'_>,
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<()> {
+        let entry = self.entry(key).await?;
+        for (name, content) in &entry.registers()? {
+            if let Some((field, value)) = read_field(name, content) {
+                visit(field, value);
+            }
+        }
+        Ok(())
     }
 
     /// The values of these fields.
@@ -29,7 +44,8 @@ impl<H: Host> Keyspace<H> {
         key: Key<'_>,
         fields: &[&[u8]],
     ) -> Result<Vec<Option<Vec<u8>>>> {
-        let registers = self.entry(key).await?.registers()?;
+        let entry = self.entry(key).await?;
+        let registers = entry.registers()?;
         let value_of = |field: &&[u8]| {
             let (name, content) = registers.get_key_value(&field_register(field))?;
             Some(read_field(name, content)?.1)
@@ -67,7 +83,7 @@ impl<H: Host> Keyspace<H> {
     pub(crate) fn check_growth(
         &self,
         entry: &Entry,
-        registers: &BTreeMap<AttributeName, AttributeValue>,
+        registers: &Registers<'_>,
         writes: &[Edit],
     ) -> Result<()> {
         let mut new_fields = 0;
@@ -76,8 +92,8 @@ impl<H: Host> Keyspace<H> {
         for write in writes {
             let Edit::SetRegister(name, content) = write else { continue };
             added_bytes += content.bytes().len();
-            if let Some(AttributeValue::Register(held)) = registers.get(name) {
-                freed_bytes += held.bytes().len();
+            if let Some(held) = registers.get(name) {
+                freed_bytes += held.len();
             } else {
                 new_fields += 1;
                 added_bytes += REGISTER_BYTES + name.as_str().len();

@@ -15,10 +15,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
-use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, AttributeValue, Edit, EncodedValue,
-    Time, Timestamp,
-};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EncodedValue, Time, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
@@ -147,8 +144,7 @@ pub(crate) fn is_empty(data: &RecordData, role: Role) -> bool {
         Role::Data(Kind::Set | Kind::SortedSet) => elements(data).next().is_none(),
         Role::Data(Kind::Hash) => {
             // Most hashes have a field as their first attribute, and `present` copies all.
-            let mut named = data.attributes.iter();
-            !named.any(|(name, it)| is_field(&name) && it.content.kind() != AttributeKind::Absent)
+            !data.attributes.register_names().any(|name| is_field(&name))
                 && !data.present().any(|(name, _)| is_field(&name))
         }
     }
@@ -182,13 +178,12 @@ pub(crate) fn write_field(field: &[u8], value: &[u8]) -> Edit {
 /// The field and the value in a register; `None` if it holds no field.
 pub(crate) fn read_field<'a>(
     register: &'a AttributeName,
-    content: &'a AttributeValue,
+    content: &'a [u8],
 ) -> Option<(&'a [u8], &'a [u8])> {
-    let AttributeValue::Register(content) = content else { return None };
     if let Some(field) = register.as_str().strip_prefix('f') {
-        return Some((field.as_bytes(), content.bytes()));
+        return Some((field.as_bytes(), content));
     }
-    let (length, rest) = content.bytes().split_first_chunk().filter(|_| is_field(register))?;
+    let (length, rest) = content.split_first_chunk().filter(|_| is_field(register))?;
     rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)
 }
 

@@ -96,27 +96,24 @@ pub(crate) async fn run_for_key(
         }
         KeyCommand::HashGet(field) => field_value(keys, key, &field).await?.into(),
         KeyCommand::HashContains(field) => field_value(keys, key, &field).await?.is_some().into(),
-        KeyCommand::HashGetMany(fields) => {
-            // A field may be named many times, so the reply can be far larger than the hash.
-            let hash: BTreeMap<_, _> = keys.hash(key).await?.into_iter().collect();
-            let mut values = Elements::new(shared);
-            for field in fields {
-                consume_budget().await;
-                values.push(hash.get(&field[..]).cloned())?;
-            }
-            values.into_array()
-        }
+        KeyCommand::HashGetMany(fields) => field_values(shared, keys, key, &fields).await?,
         KeyCommand::HashGetAll => {
             let pairs = keys.hash(key).await?.into_iter();
             Reply::Map(pairs.map(|(field, value)| (field.into(), value.into())).collect())
         }
         KeyCommand::HashFields => {
-            Reply::Array(keys.hash(key).await?.into_iter().map(|pair| pair.0.into()).collect())
+            let mut fields = Vec::new();
+            keys.visit_hash(key, |field, _| fields.push(field.to_vec().into())).await?;
+            Reply::Array(fields)
         }
         KeyCommand::HashValues => {
             Reply::Array(keys.hash(key).await?.into_iter().map(|pair| pair.1.into()).collect())
         }
-        KeyCommand::HashLength => Reply::count(keys.hash(key).await?.len()),
+        KeyCommand::HashLength => {
+            let mut count = 0;
+            keys.visit_hash(key, |_, _| count += 1).await?;
+            Reply::count(count)
+        }
         KeyCommand::HashRemove(names) => {
             Reply::count(keys.hash_remove(key, &slices(&names)).await?)
         }
@@ -338,6 +335,27 @@ async fn field_value(
     field: &[u8],
 ) -> keyspace::Result<Option<Vec<u8>>> {
     Ok(keys.hash_values(key, &[field]).await?.pop().flatten())
+}
+
+async fn field_values(shared: &Shared, keys: &Keyspace, key: Key<'_>, fields: &[Bytes]) -> Outcome {
+    let mut wanted: BTreeMap<&[u8], Option<Vec<u8>>> = BTreeMap::new();
+    for field in fields {
+        consume_budget().await;
+        wanted.insert(field, None);
+    }
+    keys.visit_hash(key, |field, value| {
+        if let Some(found) = wanted.get_mut(field) {
+            *found = Some(value.to_vec());
+        }
+    })
+    .await?;
+    // A field may be named many times, so the reply can be far larger than the hash.
+    let mut values = Elements::new(shared);
+    for field in fields {
+        consume_budget().await;
+        values.push(wanted[&field[..]].clone())?;
+    }
+    Ok(values.into_array())
 }
 
 pub(crate) fn slices(strings: &[Bytes]) -> Vec<&[u8]> {

@@ -224,6 +224,12 @@ impl AttributeMap {
         set.into_iter().flat_map(OrSet::packed_elements)
     }
 
+    /// The names of the registers, sorted. No value is copied.
+    pub fn register_names(&self) -> impl Iterator<Item = AttributeName> + '_ {
+        let registers = self.views().filter(|(_, it)| matches!(it.content, ValueRef::Register(_)));
+        registers.map(|(name, _)| AttributeName::unpack(name))
+    }
+
     /// The counters, sorted by name. No other attribute is copied.
     pub fn counters(&self) -> impl Iterator<Item = (AttributeName, PnCounter)> + '_ {
         self.views().filter_map(|(name, attribute)| match attribute.content {

@@ -8,6 +8,8 @@
 //! element = length of the name · name · value
 //! ```
 
+use std::borrow::Cow;
+
 use crate::attribute_ref::ValueRef;
 use crate::reserved::{self, OVERFLOW};
 use crate::{
@@ -70,6 +72,26 @@ impl Session {
         }
         let contents = all.into_iter().map(|(name, attribute)| (name, attribute.content));
         contents.filter(|(_, content)| content.kind() != AttributeKind::Absent)
+    }
+
+    /// The registers, sorted by name. Only a session with an overflow copies the values.
+    #[must_use]
+    pub fn registers(&self) -> Vec<(AttributeName, Cow<'_, [u8]>)> {
+        let mut registers = Vec::new();
+        if self.attributes.has_overflow() {
+            for (name, content) in self.present() {
+                if let AttributeValue::Register(value) = content {
+                    registers.push((name, Cow::Owned(value.bytes().to_vec())));
+                }
+            }
+        } else {
+            for (name, attribute) in self.attributes.views() {
+                if let ValueRef::Register(value) = attribute.content {
+                    registers.push((AttributeName::unpack(name), Cow::Borrowed(value)));
+                }
+            }
+        }
+        registers
     }
 }
 

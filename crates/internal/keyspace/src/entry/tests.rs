@@ -88,6 +88,15 @@ fn hashes_merge_by_field_and_hide_an_older_kind() {
 }
 
 #[test]
+fn reading_a_hash_copies_no_value() {
+    let hash = record(Role::Data(Kind::Hash), 10, NEVER, &[write_field(b"cart", &[7; 5_000])]);
+    let entry = at(20, &[&hash]);
+    let name = record::field_register(b"cart");
+    let stored = hash.data.attributes.register(name.as_str()).unwrap();
+    assert!(std::ptr::eq(stored, &*entry.registers().unwrap()[&name]));
+}
+
+#[test]
 fn bound_life_ms_and_set_life_ms() {
     let (value, index) = (string(FRESH_MS, NEVER, "a"), set(1, "a"));
     assert!(index.is_fresh(Time(FRESH_MS)) && !index.is_fresh(Time(FRESH_MS + 1)));
