@@ -51,6 +51,7 @@ public final class Probe {
         new Comparisons(delta, ours).run();
         new Outages(ours).run();
         new Costs(ours).run();
+        new ChangesInPlace(ours).run();
         new Switches(delta, ours).run();
         if (!arguments[2].equals("-")) {
             new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[2]), jar)).run();

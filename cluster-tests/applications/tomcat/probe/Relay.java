@@ -9,13 +9,13 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /** Stands between a manager and its node, counts, and fails on request. */
 final class Relay {
-    enum Mode { PASS, HANG, CLOSE, CLOSE_AT_WRITES, CLOSE_AT_EXPIRY }
+    enum Mode { PASS, HANG, CLOSE, CLOSE_AT_WRITES, CLOSE_AT_EXPIRY, GATE_AT_WRITES }
 
     final AtomicLong roundTrips = new AtomicLong();
     final AtomicLong bytesFromNode = new AtomicLong();
     volatile Mode mode = Mode.PASS;
 
-    /** All bytes wait while a check holds the permit. */
+    /** While a check holds the permit, all bytes wait, or with GATE_AT_WRITES only writes. */
     final Semaphore gate = new Semaphore(1);
 
     private final ServerSocket server;
@@ -66,8 +66,10 @@ final class Relay {
                     return;
                 }
                 if (mode != Mode.HANG) {
-                    gate.acquireUninterruptibly();
-                    gate.release();
+                    if (mode != Mode.GATE_AT_WRITES || text.contains("HSET")) {
+                        gate.acquireUninterruptibly();
+                        gate.release();
+                    }
                     to.getOutputStream().write(buffer, 0, count);
                 }
             }

@@ -132,6 +132,11 @@ final class Steps {
                 return set(name, badge);
             case "add":
                 return ((Application.Badge) session.getAttribute(name)).items.add(value);
+            case "sample":
+                return set(name, ChangesInPlace.create(name));
+            case "alter":
+                ChangesInPlace.alter(name, session.getAttribute(name));
+                return true;
             case "again":
                 return set(name, session.getAttribute(name));
             case "twin":

@@ -1,23 +1,17 @@
 package replica.tomcat;
 
 import java.io.IOException;
-import java.math.BigDecimal;
-import java.math.BigInteger;
 import java.nio.ByteBuffer;
-import java.time.Instant;
-import java.time.LocalDate;
-import java.time.LocalDateTime;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.ConcurrentModificationException;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.IdentityHashMap;
 import java.util.List;
-import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 
@@ -42,6 +36,9 @@ final class SessionContent {
         final byte[] baseline;
 
         final Object value;
+
+        /** The last state that was seen, or null. A confirmed state serialises to the baseline. */
+        volatile ObjectState state;
 
         Field(byte[] stored, byte[] baseline, Object value) {
             this.stored = stored;
@@ -87,11 +84,6 @@ final class SessionContent {
         }
     }
 
-    private static final Set<Class<?>> IMMUTABLE_CLASSES = Set.of(String.class, Boolean.class,
-            Character.class, Byte.class, Short.class, Integer.class, Long.class, Float.class,
-            Double.class, BigInteger.class, BigDecimal.class, UUID.class, Locale.class,
-            Instant.class, LocalDate.class, LocalDateTime.class);
-
     private static final int IDENTITY_TAG = 0xff1de271;
     private static final int IDENTITY_BYTES = Long.BYTES + Integer.BYTES;
 
@@ -113,11 +105,6 @@ final class SessionContent {
         this.manager = manager;
     }
 
-    static boolean isMutable(Object value) {
-        return value != null && !IMMUTABLE_CLASSES.contains(value.getClass())
-                && !(value instanceof Enum);
-    }
-
     void markPending(String field) {
         pending.put(field, new Object());
     }
@@ -132,10 +119,49 @@ final class SessionContent {
     }
 
     /**
-     * Serialises these fields, and those that share an object with them. The caller holds no lock,
-     * because the code of the application may wait for other locks.
+     * Serialises those of these fields that may have changed. The caller holds no lock, because the
+     * code of the application may wait for other locks.
      */
-    List<Change> encode(Collection<String> selected) {
+    List<Change> findChanges(Collection<String> selected) {
+        List<String> suspects = new ArrayList<>();
+        Map<String, Change> skipped = new HashMap<>();
+        Map<Field, ObjectState> states = new HashMap<>();
+        for (String field : selected) {
+            Field known = fields.get(field);
+            if (known == null || known.value == null || known.value != session.valueOf(field)
+                    || known.state == ObjectState.OPAQUE || pending.containsKey(field)) {
+                suspects.add(field);
+                continue;
+            }
+            ObjectState state = known.state;
+            if (state == null || !state.isCurrent()) {
+                state = ObjectState.of(known.value);
+                known.state = state;
+            }
+            if (state.isConfirmed()) {
+                Change none = new Change(field, null, known, known.value);
+                none.bytes = known.baseline;
+                skipped.put(field, none);
+            } else {
+                suspects.add(field);
+                states.put(known, state);
+            }
+        }
+        List<Change> changes = encode(suspects);
+        for (Change change : changes) {
+            skipped.remove(change.field);
+            ObjectState state = states.get(change.known);
+            if (state != null && !change.needsWrite && change.value == change.known.value) {
+                state.confirm();
+            }
+        }
+        // With these, areCurrent notices that a parallel request is storing another state.
+        changes.addAll(skipped.values());
+        return changes;
+    }
+
+    /** Serialises these fields, and those that share an object with them. */
+    private List<Change> encode(Collection<String> selected) {
         Map<Object, byte[]> encoded = new IdentityHashMap<>();
         Map<Object, Long> identities = new IdentityHashMap<>();
         List<Change> changes = new ArrayList<>();
@@ -326,7 +352,7 @@ final class SessionContent {
             if (value == null || session.isFiltered(field, value)) {
                 return leftOut;
             }
-            byte[] baseline = isMutable(value) ? codec.encode(value) : stored;
+            byte[] baseline = ObjectState.isMutable(value) ? codec.encode(value) : stored;
             if (hasIdentity(field, value)) {
                 baseline = withIdentity(baseline, identity == null ? newIdentity() : identity);
             }
@@ -344,7 +370,7 @@ final class SessionContent {
     }
 
     private static boolean hasIdentity(String field, Object value) {
-        return field.startsWith(Fields.ATTRIBUTE) && isMutable(value);
+        return field.startsWith(Fields.ATTRIBUTE) && ObjectState.isMutable(value);
     }
 
     private static long newIdentity() {

@@ -193,7 +193,7 @@ final class SessionSync {
     }
 
     void expose(String name, Object value) {
-        if (SessionContent.isMutable(value)) {
+        if (ObjectState.isMutable(value)) {
             exposed.add(Fields.ATTRIBUTE + name);
         }
     }
@@ -413,7 +413,7 @@ final class SessionSync {
     private void save(Collection<String> fields) {
         boolean isSaved = fields.isEmpty() && record.isStored();
         while (!isSaved && !hasEnded) {
-            List<Change> changes = content.encode(new ArrayList<>(fields));
+            List<Change> changes = content.findChanges(fields);
             News news = new News();
             try {
                 if (record.isStored() && changes.stream().anyMatch(Change::isWriteInPlace)) {

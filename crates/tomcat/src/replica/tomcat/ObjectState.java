@@ -1,0 +1,207 @@
+package replica.tomcat;
+
+import java.io.Externalizable;
+import java.io.Serializable;
+import java.lang.reflect.Field;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.time.Instant;
+import java.time.LocalDate;
+import java.time.LocalDateTime;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Date;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.IdentityHashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.LinkedList;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicInteger;
+
+/**
+ * What each mutable object inside of a value refers to at one moment. Comparing these references
+ * shows that the value is unchanged, and costs far less than serialising the value.
+ *
+ * <p>This works for the common collections, and for classes that leave their serialisation to Java.
+ */
+final class ObjectState {
+    /** The state of a value that only serialisation can examine. This state is never current. */
+    static final ObjectState OPAQUE = new ObjectState();
+
+    /** During one serialisation, another thread may change a value and then undo the change. */
+    private static final int CONFIRMATIONS_MIN = 2;
+
+    private static final Set<Class<?>> IMMUTABLE_CLASSES = Set.of(String.class, Boolean.class,
+            Character.class, Byte.class, Short.class, Integer.class, Long.class, Float.class,
+            Double.class, BigInteger.class, BigDecimal.class, UUID.class, Locale.class,
+            Instant.class, LocalDate.class, LocalDateTime.class);
+
+    /** These classes hold only their elements. A subclass or a comparator may hold more. */
+    private static final Set<Class<?>> COLLECTIONS =
+            Set.of(ArrayList.class, LinkedList.class, HashSet.class, LinkedHashSet.class);
+    private static final Set<Class<?>> MAPS =
+            Set.of(HashMap.class, LinkedHashMap.class, ConcurrentHashMap.class);
+
+    private static final ClassValue<List<Field>> SERIALISED_FIELDS = new ClassValue<>() {
+        @Override
+        protected List<Field> computeValue(Class<?> type) {
+            return findSerialisedFields(type);
+        }
+    };
+
+    /** The mutable objects, and the parts of each object at the same index. */
+    private final List<Object> objects = new ArrayList<>();
+    private final List<Object[]> parts = new ArrayList<>();
+
+    private final AtomicInteger confirmations = new AtomicInteger();
+
+    private ObjectState() {}
+
+    static boolean isMutable(Object value) {
+        return value != null && !IMMUTABLE_CLASSES.contains(value.getClass())
+                && !(value instanceof Enum);
+    }
+
+    static ObjectState of(Object value) {
+        ObjectState state = new ObjectState();
+        Set<Object> seen = Collections.newSetFromMap(new IdentityHashMap<>());
+        seen.add(value);
+        state.objects.add(value);
+        for (int i = 0; i < state.objects.size(); i++) {
+            Object[] found = partsOf(state.objects.get(i));
+            if (found == null) {
+                return OPAQUE;
+            }
+            state.parts.add(found);
+            for (Object part : found) {
+                if (isMutable(part) && seen.add(part)) {
+                    state.objects.add(part);
+                }
+            }
+        }
+        return state;
+    }
+
+    /** False means that the value may have changed. */
+    boolean isCurrent() {
+        for (int i = 0; i < objects.size(); i++) {
+            if (!areSame(parts.get(i), partsOf(objects.get(i)))) {
+                return false;
+            }
+        }
+        return this != OPAQUE;
+    }
+
+    /** Notes that the value has just been serialised to the bytes that the caller knows. */
+    void confirm() {
+        if (isCurrent()) {
+            confirmations.incrementAndGet();
+        }
+    }
+
+    boolean isConfirmed() {
+        return confirmations.get() >= CONFIRMATIONS_MIN;
+    }
+
+    private static boolean areSame(Object[] before, Object[] now) {
+        if (now == null || now.length != before.length) {
+            return false;
+        }
+        for (int i = 0; i < before.length; i++) {
+            Object part = before[i];
+            // Each read of a primitive field may make a new box.
+            if (part != now[i] && (part == null || isMutable(part) || !part.equals(now[i]))) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /** Returns null if the parts are unknown, or if another thread is changing the object. */
+    private static Object[] partsOf(Object object) {
+        Class<?> type = object.getClass();
+        try {
+            if (COLLECTIONS.contains(type)) {
+                return ((Collection<?>) object).toArray();
+            } else if (MAPS.contains(type)) {
+                return keysAndValues((Map<?, ?>) object);
+            } else if (type == Date.class) {
+                return new Object[] {((Date) object).getTime()};
+            } else if (object instanceof Object[]) {
+                return ((Object[]) object).clone();
+            }
+            return fieldValues(object);
+        } catch (IllegalAccessException | RuntimeException | LinkageError e) {
+            return null;
+        }
+    }
+
+    private static Object[] keysAndValues(Map<?, ?> map) {
+        List<Object> found = new ArrayList<>(2 * map.size());
+        for (Map.Entry<?, ?> entry : map.entrySet()) {
+            found.add(entry.getKey());
+            found.add(entry.getValue());
+        }
+        return found.toArray();
+    }
+
+    private static Object[] fieldValues(Object object) throws IllegalAccessException {
+        List<Field> fields = SERIALISED_FIELDS.get(object.getClass());
+        if (fields == null) {
+            return null;
+        }
+        Object[] values = new Object[fields.size()];
+        for (int i = 0; i < values.length; i++) {
+            values[i] = fields.get(i).get(object);
+        }
+        return values;
+    }
+
+    /** Returns null unless readable fields alone decide how an object is serialised. */
+    private static List<Field> findSerialisedFields(Class<?> type) {
+        if (!Serializable.class.isAssignableFrom(type) || writesItself(type)) {
+            return null;
+        }
+        List<Field> fields = new ArrayList<>();
+        Class<?> level = type;
+        while (Serializable.class.isAssignableFrom(level)) {
+            // Java's own classes and the arrays of primitives are in a module, which hides fields.
+            if (level.getModule().isNamed()) {
+                return null;
+            }
+            for (Field field : level.getDeclaredFields()) {
+                if (field.getName().equals("serialPersistentFields")) {
+                    return null;
+                }
+                if ((field.getModifiers() & (Modifier.STATIC | Modifier.TRANSIENT)) == 0) {
+                    field.setAccessible(true);
+                    fields.add(field);
+                }
+            }
+            level = level.getSuperclass();
+        }
+        return fields;
+    }
+
+    private static boolean writesItself(Class<?> type) {
+        for (Class<?> level = type; level != null; level = level.getSuperclass()) {
+            for (Method method : level.getDeclaredMethods()) {
+                String name = method.getName();
+                if (name.equals("writeObject") || name.equals("writeReplace")) {
+                    return true;
+                }
+            }
+        }
+        return Externalizable.class.isAssignableFrom(type);
+    }
+}
