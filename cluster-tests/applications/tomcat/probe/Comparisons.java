@@ -1,8 +1,10 @@
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.logging.Logger;
 import org.apache.catalina.Host;
 import org.apache.catalina.Valve;
 import org.apache.catalina.authenticator.SingleSignOn;
@@ -17,6 +19,7 @@ final class Comparisons {
     private static final int A = Pair.A;
     private static final int B = Pair.B;
     private static final int USERS = 20;
+    private static final int POLLS = 50;
 
     /** A running request may miss the changes of another Tomcat for 200 ms. */
     private static final long SLOW_REQUEST_MS = 250;
@@ -51,6 +54,7 @@ final class Comparisons {
                 Comparisons::admissionAfterLogout);
         both("a login does not open another Service", "form nobody ada", Comparisons::twoServices);
         both("a list that a worker changes fails no poll", "[job] [job]", Comparisons::worker);
+        both("a real worker thread fails no poll", 0, Comparisons::failedPolls);
         both("an old version stays while it has a session", "ada true false", Comparisons::oldVersion);
         both("a value that cannot be serialised stays", "[1] 1", pair -> keeps(pair, "inner:x:1", "get"));
         both("a value of 2 MB stays", "2000000 1", pair -> keeps(pair, "fill:x:2000000", "length"));
@@ -84,6 +88,7 @@ final class Comparisons {
         differ("a value that stays removes the older one", "old", "null", Comparisons::olderValue);
         Probe.check("a failover keeps parallel requests and other applications", this::parallelFailover);
         Probe.check("listeners can be told once", this::listenersOnce);
+        Probe.check("the log names each value that stays", this::warnings);
     }
 
     private void equal(String name, Story story) {
@@ -255,6 +260,35 @@ final class Comparisons {
         return poll + " " + browser.run(B, "get:list");
     }
 
+    @SuppressWarnings("unchecked")
+    private static Object failedPolls(Pair pair) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browser();
+        browser.run(A, "create job:list");
+        Object job = site.manager(A).findSession(browser.id()).getSession().getAttribute("list");
+        List<Object> list = (List<Object>) job;
+        list.addAll(Collections.nCopies(1_000, "line"));
+        Thread worker = new Thread(() -> {
+            while (!Thread.interrupted()) {
+                synchronized (list) {
+                    list.add(list.remove(0));
+                }
+            }
+        });
+        worker.start();
+        int failed = 0;
+        try {
+            for (int poll = 0; poll < POLLS; poll++) {
+                if (!browser.run(A, "poll:list").equals("1000")) {
+                    failed++;
+                }
+            }
+        } finally {
+            worker.interrupt();
+        }
+        return failed;
+    }
+
     private static Object removedJob(Pair pair) throws Exception {
         Browser browser = pair.deploy().browser();
         browser.run(A, "create job:list");
@@ -309,6 +343,17 @@ final class Comparisons {
         Probe.expect("", browser.run(A, "create " + step));
         browser.run(B, "set:other:1");
         return browser.run(A, read + ":x get:other");
+    }
+
+    private void warnings() throws Exception {
+        Site site = ours.deploy();
+        List<String> lines = new CopyOnWriteArrayList<>();
+        Logger log = Logger.getLogger(site.contexts.get(A).getLogName());
+        log.setFilter(line -> lines.add(line.getMessage()));
+        site.browser().run(A, "create inner:socket:1 fill:report:2000000 set:theme:dark");
+        lines.removeIf(line -> !line.contains("stays on this Tomcat"));
+        String text = lines.toString();
+        Probe.require(lines.size() == 2 && text.contains("socket") && text.contains("report"), text);
     }
 
     private static Object twins(Pair pair) throws Exception {

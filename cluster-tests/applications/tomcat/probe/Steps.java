@@ -100,6 +100,11 @@ final class Steps {
             case "length":
                 Object text = session.getAttribute(name);
                 return answer(text == null ? null : text.toString().length());
+            case "poll":
+                List<?> list = (List<?>) session.getAttribute(name);
+                synchronized (list) {
+                    return answer(list.size());
+                }
             case "names":
                 return answer(new TreeSet<>(Collections.list(session.getAttributeNames())));
             case "same":
