@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 4] = [
+const RELEASES: [ReleaseTraits; 5] = [
+    ReleaseTraits {
+        commit: "ade21ec6ffba2cbea93074016f4d225a2a10ab0f",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "80bcff4c531b695e44f468bdeb9c4453d1d93da2",
         wire_version: 7,
