@@ -57,7 +57,7 @@ const EDGES: [(&str, &[&str]); 25] = [
     ("rust-apps", &[]),
     ("support", &[]),
     ("bench", &["session", "protocol", "protocol-sim", "replica", "virtual-os"]),
-    ("benchmarks", &["bench", "processes", "replica", "service"]),
+    ("benchmarks", &["bench", "processes", "replica", "replica-stores", "service"]),
     ("fuzz", &["session", "protocol", "membership", "membership-machine", "replica", "resp"]),
     ("scripts", &[]),
 ];
