@@ -40,8 +40,7 @@ impl Output {
     pub fn write(&self, command: &str, results: &Results) -> Result<()> {
         let Results { markdown, json, svg } = results;
         println!("{markdown}");
-        std::fs::create_dir_all(&self.out)
-            .with_context(|| format!("cannot create {}", self.out.display()))?;
+        self.create_folder()?;
         let base = self.out.join(command);
         for (extension, text) in [("md", markdown), ("json", &format!("{json:#}\n")), ("svg", svg)]
         {
@@ -61,14 +60,20 @@ impl Output {
     /// Prints and writes a further table of a command, which has its own place in the manual.
     ///
     /// # Errors
-    /// Same as [`write`](Self::write), which must come first.
+    /// Same as [`write`](Self::write).
     pub fn write_part(&self, command: &str, part: &str, markdown: &str) -> Result<()> {
         println!("{markdown}");
+        self.create_folder()?;
         write(&self.out.join(format!("{command}-{part}.md")), markdown)?;
         if self.record {
             record(&format!("cargo x bench {command} --record: {part}"), markdown)?;
         }
         Ok(())
+    }
+
+    fn create_folder(&self) -> Result<()> {
+        std::fs::create_dir_all(&self.out)
+            .with_context(|| format!("cannot create {}", self.out.display()))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The endpoints of `replica-node` in axum, with sessions of tower-sessions in Redis, or without
-//! sessions.
+//! The endpoints of `replica-node` in axum, with sessions of tower-sessions in Redis or in our
+//! store, or without sessions.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,6 +9,8 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use replica::Replica;
+use replica_stores::ReplicaStore;
 use serde::Deserialize;
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::session::Error;
@@ -40,20 +42,36 @@ struct KeyValue {
 
 /// Serves until standard input is closed.
 #[tokio::main]
-pub(crate) async fn run(redis: Option<SocketAddr>, is_sliding: bool) -> Result<()> {
+pub(crate) async fn run(
+    redis: Option<SocketAddr>,
+    is_sliding: bool,
+    has_store: bool,
+) -> Result<()> {
     std::thread::spawn(|| {
         let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
         std::process::exit(0);
     });
+    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    println!("ready http={}", listener.local_addr()?);
+    let memory = Router::new().route("/mem", get(replica_service::mem));
+    if has_store {
+        let replica = Replica::start(replica::Config::from_env()?).await?;
+        return Ok(replica.serve(listener, memory.merge(with_store(&replica))).await?);
+    }
     let app = match redis {
         Some(redis) => with_redis(redis, is_sliding).await?,
         None => without_sessions(),
     };
-    let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    println!("ready http={}", listener.local_addr()?);
-    let app = app.route("/mem", get(replica_service::mem)).route("/health", get(async || "ok"));
-    axum::serve(listener, app).await?;
+    axum::serve(listener, memory.merge(app).route("/health", get(async || "ok"))).await?;
     Ok(())
+}
+
+/// As `docs/use/migrate.md` sets it up.
+fn with_store(replica: &Replica) -> Router {
+    let store = ReplicaStore::new(replica).with_rolling_sessions().with_user_entry(USER);
+    let sessions =
+        SessionManagerLayer::new(store.clone()).with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT));
+    session_routes().layer(store.layer(sessions))
 }
 
 async fn with_redis(address: SocketAddr, is_sliding: bool) -> Result<Router> {
@@ -65,14 +83,17 @@ async fn with_redis(address: SocketAddr, is_sliding: bool) -> Result<Router> {
     let sessions = SessionManagerLayer::new(RedisStore::new(pool))
         .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT))
         .with_always_save(is_sliding);
-    let routes = Router::new()
+    Ok(session_routes().layer(sessions))
+}
+
+fn session_routes() -> Router {
+    Router::new()
         .route("/login", get(login))
         .route("/set", get(set))
         .route("/get", get(value))
         .route("/incr", get(incr))
         .route("/count", get(count))
-        .route("/logout", get(logout));
-    Ok(routes.layer(sessions))
+        .route("/logout", get(logout))
 }
 
 /// Why a request fails.
@@ -112,7 +133,7 @@ async fn login(
 }
 
 async fn ensure_exists(session: &Session) -> Result<(), Failure> {
-    // This loads the session, and forgets an id that Redis does not know.
+    // This loads the session, and forgets an id that the store does not know.
     session.get_value(USER).await?;
     session.id().map(|_| ()).ok_or(Failure::NoSession)
 }

@@ -1,4 +1,4 @@
-//! Clients that send one request after another, each to a random node, and check the responses.
+//! Clients that send one request after another, and check the responses.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -29,6 +29,9 @@ const ATTRIBUTE_BYTES: [usize; 3] = [120, 10, 70];
 /// longer than the load.
 const CHECKED_LOGINS: usize = 4;
 
+/// For each pair of clients in [`set_two_attributes`]. 64 clients then make about a thousand writes.
+const SESSIONS_PER_PAIR: usize = 16;
+
 /// How many clients there are, and for how long.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Load {
@@ -37,8 +40,26 @@ pub(crate) struct Load {
     pub(crate) clients_per_session: usize,
     pub(crate) length: Duration,
     pub(crate) mix: Mix,
-    /// Each client stays on a node. Otherwise each request goes to a random one.
-    pub(crate) is_sticky: bool,
+    pub(crate) routing: Routing,
+}
+
+/// Which node gets the next request of a client in [`use_sessions`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Routing {
+    Random,
+    InTurn,
+    Sticky,
+}
+
+impl Routing {
+    /// Follows the word "nodes" in a report.
+    pub(crate) const fn description(self) -> &'static str {
+        match self {
+            Self::Random => "a random one each time",
+            Self::InTurn => "each client visits them in turn",
+            Self::Sticky => "each client on one of them",
+        }
+    }
 }
 
 /// What the requests do. Unless it says otherwise, written values are short.
@@ -92,15 +113,17 @@ impl CheckCounts {
 /// A session that one or more clients use.
 #[derive(Default)]
 struct SharedSession {
+    login_node: usize,
     jar: Mutex<CookieJar>,
     increments: AtomicU64,
 }
 
 struct SessionClient<'s> {
     session: &'s SharedSession,
-    /// All nodes, and those that this client uses.
-    all_nodes: &'s [SocketAddr],
     nodes: &'s [SocketAddr],
+    routing: Routing,
+    /// The node of the last request, or of the login.
+    node: usize,
     http: Client,
     /// Register that no other client writes.
     register: String,
@@ -117,10 +140,12 @@ pub(crate) fn use_sessions(
     finish: impl FnOnce() -> Result<()>,
 ) -> Result<Measurement> {
     let sessions = load.clients / load.clients_per_session;
-    let sessions: Vec<SharedSession> = (0..sessions).map(|_| SharedSession::default()).collect();
-    for (number, session) in sessions.iter().enumerate() {
+    let mut sessions: Vec<SharedSession> =
+        (0..sessions).map(|_| SharedSession::default()).collect();
+    for (number, session) in sessions.iter_mut().enumerate() {
         let mut client = Client::new();
-        let node = servers.addresses[number % servers.addresses.len()];
+        session.login_node = number % servers.addresses.len();
+        let node = servers.addresses[session.login_node];
         // A new user, so that no user collects sessions from load to load.
         client.get_ok(node, &login_path(&format!("user{number}-{}", fastrand::u32(..))))?;
         if load.mix == Mix::FewWritesLarge {
@@ -132,11 +157,8 @@ pub(crate) fn use_sessions(
     }
     let run_client = |number: usize, http: Client, until: Instant| {
         let session = &sessions[number % sessions.len()];
-        let mut client = SessionClient::new(session, &servers.addresses, http, number);
-        if load.is_sticky {
-            let home = number % sessions.len() % client.nodes.len();
-            client.nodes = &client.nodes[home..=home];
-        }
+        let mut client =
+            SessionClient::new(session, &servers.addresses, load.routing, http, number);
         while Instant::now() < until {
             client.send(load.mix);
         }
@@ -156,6 +178,43 @@ pub(crate) fn use_sessions(
     }
     measured.requests = latencies.len() as u64;
     measured.set_percentiles(latencies);
+    Ok(measured)
+}
+
+/// In each of many new sessions, two clients set different attributes at the same moment, on
+/// different nodes. Nothing else writes to the session, so no later write hides a loss.
+pub(crate) fn set_two_attributes(servers: &Servers, load: Load) -> Result<Measurement> {
+    let nodes = &servers.addresses;
+    let mut browser = Client::new();
+    let mut sessions = Vec::new();
+    let pairs = load.clients.div_ceil(2);
+    for number in 0..pairs * SESSIONS_PER_PAIR {
+        browser.get_ok(random_node(nodes), &login_path(&new_user(number)))?;
+        sessions.push((std::mem::take(&mut browser.jar), Barrier::new(2)));
+    }
+    let run_client = |number: usize, mut http: Client, _| {
+        let path = format!("/set?k=k{number}&v=kept");
+        let mut written = Vec::new();
+        for (jar, start) in sessions.iter().skip(number / 2).step_by(pairs) {
+            http.jar = jar.clone();
+            start.wait();
+            if http.get_ok(nodes[number % nodes.len()], &path).is_ok() {
+                written.push((number, std::mem::take(&mut http.jar)));
+            }
+        }
+        Ok(written)
+    };
+    let load = Load { clients: 2 * pairs, ..load };
+    let (written, mut measured) = run_clients(servers, load, run_client, || Ok(()))?;
+    let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
+    for (number, jar) in written.into_iter().flatten() {
+        browser.jar = jar;
+        let is_kept = is_on_all(nodes, &mut browser, &format!("k{number}"), "kept", deadline);
+        measured.checked.writes += 1;
+        measured.checked.lost += u64::from(!is_kept);
+    }
+    measured.requests = 2 * sessions.len() as u64;
+    measured.checked.refused = measured.requests - measured.checked.writes;
     Ok(measured)
 }
 
@@ -427,13 +486,15 @@ impl<'s> SessionClient<'s> {
     fn new(
         session: &'s SharedSession,
         nodes: &'s [SocketAddr],
+        routing: Routing,
         http: Client,
         number: usize,
     ) -> Self {
         Self {
             session,
-            all_nodes: nodes,
             nodes,
+            routing,
+            node: session.login_node,
             http,
             register: format!("k{number}"),
             value: None,
@@ -464,8 +525,13 @@ impl<'s> SessionClient<'s> {
     /// Sends a request with the cookies that the session has now, as a browser does.
     fn request(&mut self, path: &str) -> Result<Response, RequestError> {
         self.http.jar = self.session.jar.lock().clone();
+        self.node = match self.routing {
+            Routing::Random => fastrand::usize(..self.nodes.len()),
+            Routing::InTurn => (self.node + 1) % self.nodes.len(),
+            Routing::Sticky => self.node,
+        };
         let sent = Instant::now();
-        let response = self.http.get(random_node(self.nodes), path);
+        let response = self.http.get(self.nodes[self.node], path);
         self.latencies.push(sent.elapsed());
         if let Ok(response) = &response {
             let mut jar = self.session.jar.lock();
@@ -513,15 +579,23 @@ impl<'s> SessionClient<'s> {
     fn has_lost_value(&mut self, deadline: Instant) -> bool {
         let Some(value) = &self.value else { return false };
         self.http.jar = self.session.jar.lock().clone();
-        let path = format!("/get?k={}", self.register);
-        self.all_nodes.iter().any(|node| {
-            let has_value = || {
-                let response = self.http.get(*node, &path);
-                response.is_ok_and(|response| response.body == *value)
-            };
-            !poll_until(deadline, has_value, |has_value| *has_value)
-        })
+        !is_on_all(self.nodes, &mut self.http, &self.register, value, deadline)
     }
+}
+
+/// Whether every node has this value in the register of the client's session by the deadline.
+fn is_on_all(
+    nodes: &[SocketAddr],
+    http: &mut Client,
+    register: &str,
+    value: &str,
+    deadline: Instant,
+) -> bool {
+    let path = format!("/get?k={register}");
+    nodes.iter().all(|node| {
+        let has_value = || http.get(*node, &path).is_ok_and(|response| response.body == value);
+        poll_until(deadline, has_value, |has_value| *has_value)
+    })
 }
 
 /// Polls until a result is good or the time is over, and returns the last one.

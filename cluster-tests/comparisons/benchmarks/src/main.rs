@@ -34,15 +34,18 @@ enum Command {
     Scale(scale::Settings),
     Persistence(persistence::Settings),
     Resp(resp::Settings),
-    /// Runs one node of the services that do not use `replica`.
+    /// Runs one node of the services that use tower-sessions, or no sessions.
     #[command(hide = true)]
     AxumService {
-        /// Stores sessions in this Redis. Without it the service has no sessions.
+        /// Stores sessions in this Redis.
         #[arg(long)]
         redis: Option<SocketAddr>,
         /// Saves the session after each request, so that a read also extends its life.
         #[arg(long)]
         sliding: bool,
+        /// Stores sessions in an embedded node, which the environment configures.
+        #[arg(long, conflicts_with_all = ["redis", "sliding"])]
+        store: bool,
     },
     /// Starts a node with these settings, and says when its sessions are back.
     #[command(hide = true)]
@@ -63,7 +66,7 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
         Command::Resp(settings) => resp::run(&settings)?,
-        Command::AxumService { redis, sliding } => axum_service::run(redis, sliding)?,
+        Command::AxumService { redis, sliding, store } => axum_service::run(redis, sliding, store)?,
         Command::Restore { settings } => persistence::restore(&settings)?,
     }
     Ok(ExitCode::SUCCESS)

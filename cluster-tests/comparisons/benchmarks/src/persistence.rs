@@ -18,7 +18,7 @@ use processes::wait::in_background;
 use replica::{Register, Replica, SessionId};
 use serde::Serialize;
 
-use crate::load::{Crowd, Load, Mix};
+use crate::load::{Crowd, Load, Mix, Routing};
 use crate::scale::median;
 use crate::servers::{Kind, NODES, Servers};
 
@@ -152,7 +152,7 @@ fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> 
         clients_per_session: 1,
         length,
         mix: Mix::HalfWrites,
-        is_sticky: false,
+        routing: Routing::Random,
     };
     let crowds =
         [Crowd::sign_in(&without, load, VISITORS, 1)?, Crowd::sign_in(&with, load, VISITORS, 1)?];

@@ -15,7 +15,7 @@ use processes::scenario::{Balancing, start_haproxy};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::load::{self, Load, Measurement, Mix, quantile_ms};
+use crate::load::{self, Load, Measurement, Mix, Routing, quantile_ms};
 use crate::servers::{self, Kind, Servers};
 
 const NODES: usize = 10;
@@ -113,7 +113,7 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         clients_per_session: 1,
         length: Duration::try_from_secs_f64(settings.seconds).context("--seconds")?,
         mix: Mix::FewWrites,
-        is_sticky: false,
+        routing: Routing::Random,
     };
     let progress = Progress::new(services.len() + usize::from(settings.rounds));
     let mut sites = Vec::new();

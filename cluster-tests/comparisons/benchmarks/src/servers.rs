@@ -11,10 +11,11 @@ use clap::ValueEnum;
 use processes::client::Client;
 use processes::cluster::{Cluster, Nodes as _, Setup};
 use processes::node_program::NodeProgram;
-use processes::ports::free_tcp_ports;
+use processes::ports::{free_tcp_ports, free_udp_ports};
 use processes::process::Process;
 use processes::scenario::Mode;
 use processes::tomcat::build_jar;
+use processes::wait::wait_until;
 use serde::Serialize;
 
 use crate::relay;
@@ -35,6 +36,8 @@ pub(crate) enum Kind {
     AllToAll,
     /// `replica-node`, a primary and one backup have a session
     PrimaryBackup,
+    /// axum with tower-sessions on `replica-stores`, every node has every session
+    Store,
     /// axum with tower-sessions on one Redis
     Redis,
     /// The same on a Redis with two replicas, and with a timeout that each request extends
@@ -56,6 +59,7 @@ impl Kind {
         match self {
             Self::AllToAll => "replica, all-to-all",
             Self::PrimaryBackup => "replica, primary-backup",
+            Self::Store => "replica, tower-sessions",
             Self::Redis => "one Redis",
             Self::RedisReplicas => "Redis, 2 replicas, sliding",
             Self::TomcatDelta => "Tomcat, DeltaManager",
@@ -67,6 +71,11 @@ impl Kind {
     }
 
     pub(crate) const fn is_ours(self) -> bool {
+        self.runs_replica_node() || matches!(self, Self::Store)
+    }
+
+    /// Whether `--program` and `--baseline` apply.
+    pub(crate) const fn runs_replica_node(self) -> bool {
         matches!(self, Self::AllToAll | Self::PrimaryBackup | Self::TomcatReplica)
     }
 
@@ -81,6 +90,7 @@ impl Kind {
     pub(crate) const fn copies_per_session(self) -> usize {
         match self {
             Self::AllToAll
+            | Self::Store
             | Self::RedisReplicas
             | Self::TomcatDelta
             | Self::TomcatDeltaSync
@@ -94,7 +104,7 @@ impl Kind {
     /// Fails with the package that has to be installed.
     pub(crate) fn check_requirements(self) -> Result<()> {
         let (program, packages) = match self {
-            Self::AllToAll | Self::PrimaryBackup | Self::NoSessions => return Ok(()),
+            Self::AllToAll | Self::PrimaryBackup | Self::Store | Self::NoSessions => return Ok(()),
             Self::Redis | Self::RedisReplicas => ("redis-server", "redis-server"),
             Self::TomcatDelta
             | Self::TomcatDeltaSync
@@ -125,17 +135,22 @@ enum Backend {
 }
 
 impl Servers {
-    pub(crate) fn start(kind: Kind, program: &NodeProgram) -> Result<Self> {
-        match kind {
-            Kind::AllToAll => Self::replica(program, Mode::AllToAll, 0),
-            Kind::PrimaryBackup => Self::replica(program, Mode::PrimaryBackup, 0),
-            Kind::Redis | Kind::RedisReplicas => with_redis(kind, NODES, None),
-            Kind::TomcatDelta => tomcat("delta", NODES),
-            Kind::TomcatDeltaSync => tomcat("delta-sync", NODES),
-            Kind::TomcatBackup => tomcat("backup", NODES),
-            Kind::TomcatReplica => tomcat_with_nodes(program),
-            Kind::NoSessions => axum_nodes(NODES, &[], Vec::new(), Vec::new()),
-        }
+    pub(crate) fn start(kind: Kind, program: &NodeProgram, nodes: usize) -> Result<Self> {
+        let mode = match kind {
+            Kind::AllToAll => Mode::AllToAll,
+            Kind::PrimaryBackup => Mode::PrimaryBackup,
+            Kind::Redis | Kind::RedisReplicas => return with_redis(kind, nodes, None),
+            Kind::Store => return with_store(nodes),
+            Kind::TomcatDelta => return tomcat("delta", nodes),
+            Kind::TomcatDeltaSync => return tomcat("delta-sync", nodes),
+            Kind::TomcatBackup => return tomcat("backup", nodes),
+            Kind::TomcatReplica => return tomcat_with_nodes(program, nodes),
+            Kind::NoSessions => return axum_nodes(nodes, &[], Vec::new(), Vec::new()),
+        };
+        let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
+        let servers = Self::start_cluster(program, nodes, Setup { variables, ..Setup::default() })?;
+        servers.cluster().context("no cluster")?.wait_for_full_copies()?;
+        Ok(servers)
     }
 
     /// The same with a delay in each direction between the nodes, or between them and Redis. The
@@ -151,7 +166,8 @@ impl Servers {
             Kind::Redis | Kind::RedisReplicas => {
                 return with_redis(kind, NODES, Some(delay)).map(Some);
             }
-            Kind::TomcatDelta
+            Kind::Store
+            | Kind::TomcatDelta
             | Kind::TomcatDeltaSync
             | Kind::TomcatBackup
             | Kind::TomcatReplica
@@ -241,9 +257,11 @@ impl Servers {
             Backend::Others { redis, .. } => {
                 redis.iter().copied().map(redis_memory_bytes).sum::<Result<u64>>()?
             }
-            Backend::TomcatReplica { nodes, .. } => {
-                (0..NODES).map(|node| allocated_bytes(nodes.http(node))).sum::<Result<u64>>()?
-            }
+            Backend::TomcatReplica { nodes, .. } => nodes
+                .running()
+                .into_iter()
+                .map(|node| allocated_bytes(nodes.http(node)))
+                .sum::<Result<u64>>()?,
             Backend::Replica(_) => 0,
         };
         for address in &self.addresses {
@@ -298,6 +316,28 @@ pub(crate) fn with_redis(kind: Kind, nodes: usize, delay: Option<Duration>) -> R
     axum_nodes(nodes, &arguments, addresses, processes)
 }
 
+fn with_store(nodes: usize) -> Result<Servers> {
+    let seeds: Vec<String> = free_udp_ports(nodes)?.iter().map(ToString::to_string).collect();
+    let secret: String = (0..64).map(|_| fastrand::digit(16)).collect();
+    let mut processes = Vec::new();
+    for listen in &seeds {
+        let mut node = Command::new(std::env::current_exe()?);
+        node.args(["axum-service", "--store"])
+            .env("REPLICA__CLUSTER__SECRET", &secret)
+            .env("REPLICA__CLUSTER__SEEDS", seeds.join(","))
+            .env("REPLICA__CLUSTER__EXPECT", nodes.to_string())
+            .env("REPLICA__NODE__LISTEN", listen);
+        processes.push(Process::start(&mut node)?);
+    }
+    let addresses: Vec<_> = processes.iter().map(ready_address).collect::<Result<_>>()?;
+    for (address, process) in addresses.iter().zip(&processes) {
+        wait_until("the node serves", || Client::new().get_ok(*address, "/health").is_ok())
+            .with_context(|| process.errors())?;
+    }
+    let backend = Backend::Others { processes, redis: Vec::new(), has_sessions: true };
+    Ok(Servers { addresses, backend })
+}
+
 fn axum_nodes(
     nodes: usize,
     arguments: &[String],
@@ -332,15 +372,15 @@ pub(crate) fn tomcat(manager: &str, nodes: usize) -> Result<Servers> {
     Ok(Servers { addresses, backend })
 }
 
-fn tomcat_with_nodes(program: &NodeProgram) -> Result<Servers> {
+fn tomcat_with_nodes(program: &NodeProgram, count: usize) -> Result<Servers> {
     // The benchmark reads `/status.json` and `/mem`.
     let variables = &[("REPLICA__APP__CONTRACT", "true")];
-    let mut nodes = Cluster::prepare(program, NODES, Setup { variables, ..Setup::default() })?;
-    let ports = free_tcp_ports(NODES)?;
+    let mut nodes = Cluster::prepare(program, count, Setup { variables, ..Setup::default() })?;
+    let ports = free_tcp_ports(count)?;
     for (node, port) in ports.iter().enumerate() {
         nodes.set_variables(node, [("REPLICA__RESP__LISTEN", port.to_string())]);
     }
-    nodes.start_nodes(0..NODES)?;
+    nodes.start_nodes(0..count)?;
     nodes.wait_until_connected()?;
     let jar = nodes.path("replica-tomcat.jar");
     build_jar(&jar)?;

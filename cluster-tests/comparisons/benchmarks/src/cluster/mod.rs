@@ -90,7 +90,7 @@ fn measure(settings: &Settings, kind: Kind, mode: Mode, progress: &Progress) -> 
         clients_per_session: 1,
         length: Duration::try_from_secs_f64(settings.seconds).context("--seconds")?,
         mix: load::Mix::OnlyWrites,
-        is_sticky: false,
+        routing: load::Routing::Random,
     };
     let cluster = servers.cluster().context("no cluster")?;
     let sent = servers.bytes_between_nodes()?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Contender, Round};
-use crate::load::Measurement;
+use crate::load::{CheckCounts, Measurement};
 use crate::servers::Kind;
 
 /// A part of the benchmark.
@@ -34,8 +34,10 @@ pub(super) enum LoadName {
     ReplacingLogins,
     /// One request in ten writes, and the machines are 0.5 ms apart
     Distant,
-    /// Two clients use each session at once; only checked
+    /// Two clients use each session at once, and add to one counter; only checked
     Parallel,
+    /// Two parallel requests set different attributes of a session; only checked
+    Attributes,
     /// The time until a write is on another node
     Propagation,
     /// The memory of a session
@@ -54,8 +56,11 @@ impl LoadName {
                 matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
             Self::Large | Self::Reads | Self::ReplacingLogins => !kind.is_tomcat(),
-            Self::Distant => !kind.is_tomcat() && kind.copies_per_session() > 0,
-            Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
+            Self::Distant => matches!(
+                kind,
+                Kind::AllToAll | Kind::PrimaryBackup | Kind::Redis | Kind::RedisReplicas
+            ),
+            Self::Attributes | Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
         }
     }
 }
@@ -76,8 +81,8 @@ const COMPARED: [(LoadName, &str); 9] = [
 /// The requests per processor second of a service, divided by those of `base` in the same rounds.
 pub(super) struct Comparison<'c> {
     load: LoadName,
-    contender: &'c Contender,
-    base: &'c Contender,
+    pub(super) contender: &'c Contender,
+    pub(super) base: &'c Contender,
     pub(super) ratio: Ratio,
 }
 
@@ -180,6 +185,25 @@ pub(super) fn latency_markdown(contenders: &[Contender]) -> Option<String> {
         return None;
     }
     Some(format!("| | median | 99th percentile |\n|---|---|---|\n{rows}"))
+}
+
+/// What became of parallel writes to different attributes; `None` if that load has not run.
+pub(super) fn attributes_markdown(contenders: &[Contender]) -> Option<String> {
+    let mut rows = String::new();
+    for contender in contenders {
+        let mut sum = CheckCounts::default();
+        for measured in contender.measurements(LoadName::Attributes) {
+            sum.add(measured.checked);
+        }
+        let CheckCounts { writes, refused, lost, .. } = sum;
+        if writes + refused > 0 {
+            let _ = writeln!(rows, "| {} | {lost} of {writes} | {refused} |", contender.title);
+        }
+    }
+    if rows.is_empty() {
+        return None;
+    }
+    Some(format!("| | lost writes | refused |\n|---|---|---|\n{rows}"))
 }
 
 /// The bars of a load: the ratio of each charted service to one Redis, as in the table. There are

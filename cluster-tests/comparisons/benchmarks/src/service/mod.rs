@@ -2,21 +2,23 @@
 
 mod loads;
 mod report;
+mod sizes;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bench::{Output, Progress};
 use clap::{Args, ValueEnum as _};
 use processes::node_program::NodeProgram;
 use processes::wait::run_for;
 use serde::Serialize;
 
-use crate::load::{self, Load, Measurement, Mix, quantile_ms};
-use crate::servers::{Kind, Servers};
+use crate::load::{self, Load, Measurement, Mix, Routing, quantile_ms};
+use crate::servers::{Kind, NODES, Servers};
 use loads::LoadName;
+use sizes::SizesTable;
 
 /// The time for a message and its answer between two machines of a data centre.
 const ROUND_TRIP: Duration = Duration::from_micros(500);
@@ -36,6 +38,9 @@ const REPLICATION_TIME: Duration = Duration::from_millis(500);
 /// Only stops a service that hangs while it creates the sessions whose memory is measured.
 const MEMORY_LENGTH_MAX: Duration = Duration::from_secs(3_600);
 
+/// A client keeps no more connections. With more nodes, a load would measure how it connects.
+const NODES_MAX: usize = 32;
+
 /// Tomcat creates sessions this many times more slowly, so it gets fewer.
 const TOMCAT_SLOWDOWN: u64 = 10;
 
@@ -50,6 +55,10 @@ pub(crate) struct Settings {
     /// Run only these loads, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     loads: Vec<LoadName>,
+    /// Numbers of nodes, separated by commas. With other numbers than 3, only all-to-all,
+    /// primary-backup and redis run, and only the loads few-writes and half-writes
+    #[arg(long, value_delimiter = ',', default_values_t = [NODES])]
+    nodes: Vec<usize>,
     /// Rounds after those that warm up. In each, the services take turns at every load
     #[arg(long, default_value_t = 10)]
     rounds: usize,
@@ -76,6 +85,9 @@ pub(crate) struct Settings {
     /// node
     #[arg(long)]
     sticky: bool,
+    /// Let each signed-in client visit the nodes in turn
+    #[arg(long, conflicts_with = "sticky")]
+    in_turn: bool,
     /// Run the nodes with this `replica-node`, such as that of `cargo x dist`, instead of with a
     /// build of this source
     #[arg(long, value_name = "FILE")]
@@ -91,8 +103,32 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    fn asks_for(&self, load: LoadName) -> bool {
-        self.loads.is_empty() || self.loads.contains(&load)
+    /// The services that run on this many nodes.
+    fn kinds(&self, nodes: usize) -> Vec<Kind> {
+        let mut kinds = self.only.clone();
+        if kinds.is_empty() {
+            kinds.extend(Kind::value_variants());
+        }
+        kinds.retain(|kind| nodes == NODES || sizes::KINDS.contains(kind));
+        kinds
+    }
+
+    /// The loads that run on this many nodes.
+    fn loads(&self, nodes: usize) -> Vec<LoadName> {
+        let mut loads = LoadName::value_variants().to_vec();
+        loads.retain(|load| self.loads.is_empty() || self.loads.contains(load));
+        loads.retain(|load| nodes == NODES || sizes::LOADS.iter().any(|(name, _)| name == load));
+        loads
+    }
+
+    fn routing(&self) -> Routing {
+        if self.sticky {
+            Routing::Sticky
+        } else if self.in_turn {
+            Routing::InTurn
+        } else {
+            Routing::Random
+        }
     }
 
     /// The load that the others vary.
@@ -102,7 +138,7 @@ impl Settings {
             clients_per_session: 1,
             length: Duration::try_from_secs_f64(self.seconds).context("--seconds")?,
             mix: Mix::HalfWrites,
-            is_sticky: self.sticky,
+            routing: self.routing(),
         })
     }
 }
@@ -157,22 +193,44 @@ struct Propagation {
 }
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
-    let kinds = match settings.only.is_empty() {
-        true => Kind::value_variants(),
-        false => &settings.only,
-    };
-    kinds.iter().try_for_each(|kind| kind.check_requirements())?;
-    let loads = LoadName::value_variants().iter().copied();
-    let mut loads: Vec<LoadName> =
-        loads.filter(|load| *load != LoadName::Memory && settings.asks_for(*load)).collect();
+    for &nodes in &settings.nodes {
+        ensure!((1..=NODES_MAX).contains(&nodes), "--nodes must be from 1 to {NODES_MAX}");
+        let kinds = settings.kinds(nodes);
+        ensure!(
+            !kinds.is_empty() && !settings.loads(nodes).is_empty(),
+            "--only and --loads leave nothing to run on {nodes} nodes; see --nodes in --help"
+        );
+        kinds.iter().try_for_each(|kind| kind.check_requirements())?;
+    }
+    let mut sizes = SizesTable::default();
+    for &nodes in &settings.nodes {
+        let contenders = run_size(settings, nodes)?;
+        if nodes == NODES {
+            report::write(settings, &contenders)?;
+        }
+        if settings.nodes != [NODES] {
+            // After each size, so that a failure of the next one keeps these results.
+            sizes.add(nodes, &contenders);
+            settings.output.write_part("service", "sizes", &sizes.markdown(settings))?;
+        }
+    }
+    Ok(())
+}
+
+/// Starts each service on this many nodes, and runs all rounds.
+fn run_size(settings: &Settings, nodes: usize) -> Result<Vec<Contender>> {
+    let kinds = settings.kinds(nodes);
+    let mut loads = settings.loads(nodes);
+    loads.retain(|load| *load != LoadName::Memory);
     let rounds_max = match settings.half_width {
         Some(_) => settings.rounds_max.max(settings.rounds),
         None => settings.rounds,
     };
-    let baselines = kinds.iter().filter(|kind| kind.is_ours() && settings.baseline.is_some());
+    let baselines =
+        kinds.iter().filter(|kind| kind.runs_replica_node() && settings.baseline.is_some());
     let steps = loads.len() * (settings.warm_up_rounds + rounds_max);
     let progress = Progress::new(kinds.len() + baselines.count() + steps);
-    let mut contenders = start(settings, kinds, &progress)?;
+    let mut contenders = start(settings, nodes, &progress)?;
     // These rounds warm up connections, caches and the JIT compiler.
     for _ in 0..settings.warm_up_rounds {
         run_round(&contenders, &loads, 0, settings, &progress)?;
@@ -192,23 +250,23 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         }
     }
     progress.finish();
-    report::write(settings, &contenders)
+    Ok(contenders)
 }
 
-fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec<Contender>> {
+fn start(settings: &Settings, nodes: usize, progress: &Progress) -> Result<Vec<Contender>> {
     let this = match &settings.program {
         Some(path) => NodeProgram::at(path),
         None => NodeProgram::this()?,
     };
     let mut contenders = Vec::new();
-    for &kind in kinds {
-        let needs = |load: LoadName| settings.asks_for(load) && load.suits(kind);
+    for kind in settings.kinds(nodes) {
+        let needs = |load: LoadName| settings.loads(nodes).contains(&load) && load.suits(kind);
         let mut add = |title: String, program: &NodeProgram, is_baseline| {
-            progress.step(&format!("starting {title}"));
+            progress.step(&format!("starting {title} on {nodes} nodes"));
             let memory = needs(LoadName::Memory).then(|| measure_memory(kind, program, settings));
             let bytes_per_session =
                 memory.transpose().with_context(|| format!("cannot measure {title}"))?;
-            let servers = Servers::start(kind, program);
+            let servers = Servers::start(kind, program, nodes);
             let servers = servers.with_context(|| format!("cannot start {title}"))?;
             let distant = match needs(LoadName::Distant) {
                 true => Servers::start_distant(kind, program, ROUND_TRIP / 2)?,
@@ -226,7 +284,7 @@ fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec
             anyhow::Ok(())
         };
         add(kind.title().to_owned(), &this, false)?;
-        if let (true, Some(baseline)) = (kind.is_ours(), &settings.baseline) {
+        if let (true, Some(baseline)) = (kind.runs_replica_node(), &settings.baseline) {
             add(format!("{}, baseline", kind.title()), &NodeProgram::at(baseline), true)?;
         }
     }
@@ -236,7 +294,7 @@ fn start(settings: &Settings, kinds: &[Kind], progress: &Progress) -> Result<Vec
 /// Bytes of all processes for each session. Tables and trees grow in steps, so every service starts
 /// empty and gets the same number of sessions.
 fn measure_memory(kind: Kind, program: &NodeProgram, settings: &Settings) -> Result<f64> {
-    let servers = Servers::start(kind, program)?;
+    let servers = Servers::start(kind, program, NODES)?;
     let load = Load { clients: settings.login_clients, ..settings.half_writes()? };
     // Buffers reach their working size, which does not depend on the number of sessions.
     load::use_sessions(&servers, load, || Ok(()))?;
@@ -282,7 +340,7 @@ fn measure(
     let servers = &contender.servers;
     let load = settings.half_writes()?;
     let logins = Load { clients: settings.login_clients, ..load };
-    let sticky = Load { is_sticky: true, ..load };
+    let sticky = Load { routing: Routing::Sticky, ..load };
     let run = |servers, load| load::use_sessions(servers, load, || Ok(()));
     let measured = match name {
         LoadName::HalfWrites => {
@@ -305,6 +363,7 @@ fn measure(
         LoadName::Parallel => {
             run(servers, Load { clients_per_session: 2, length: PARALLEL_LENGTH, ..load })?
         }
+        LoadName::Attributes => load::set_two_attributes(servers, load)?,
         LoadName::Propagation => {
             round.propagation = Some(Propagation::measure(servers)?);
             return Ok(());

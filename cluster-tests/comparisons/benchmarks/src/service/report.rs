@@ -46,7 +46,8 @@ impl Row {
         let Contender { title, kind, bytes_per_session, .. } = contender;
         let mut checked = CheckCounts::default();
         let mut checked_parallel = CheckCounts::default();
-        for load in LoadName::value_variants() {
+        // The load `Attributes` has a table of its own.
+        for load in LoadName::value_variants().iter().filter(|it| **it != LoadName::Attributes) {
             let is_parallel = *load == LoadName::Parallel;
             let sum = if is_parallel { &mut checked_parallel } else { &mut checked };
             contender.measurements(*load).for_each(|measured| sum.add(measured.checked));
@@ -107,6 +108,9 @@ pub(super) fn write(settings: &Settings, contenders: &[Contender]) -> Result<()>
     if let Some(latency) = loads::latency_markdown(contenders) {
         settings.output.write_part("service", "latency", &latency)?;
     }
+    if let Some(attributes) = loads::attributes_markdown(contenders) {
+        settings.output.write_part("service", "attributes", &attributes)?;
+    }
     Ok(())
 }
 
@@ -124,6 +128,7 @@ fn rounds_json(contender: &Contender) -> Value {
         json!({
             "mixed": load(LoadName::HalfWrites),
             "parallel": load(LoadName::Parallel),
+            "attributes": load(LoadName::Attributes),
             "others": LoadName::FewWrites.suits(contender.kind).then_some(others),
             "logins": load(LoadName::Logins),
             "replacing_logins": load(LoadName::ReplacingLogins),
@@ -136,7 +141,7 @@ fn rounds_json(contender: &Contender) -> Value {
     json!({ "title": contender.title, "rounds": rounds })
 }
 
-/// The chart of the README, where a longer bar is always better. The tables have the other loads.
+/// The chart of the manual, where a longer bar is always better. The tables have the other loads.
 fn svg(contenders: &[Contender]) -> Result<String> {
     let mut memory = Vec::new();
     for contender in contenders {
@@ -160,8 +165,8 @@ fn svg(contenders: &[Contender]) -> Result<String> {
 }
 
 fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> String {
-    let Settings { clients, login_clients, seconds, sticky, .. } = settings;
-    let nodes = if *sticky { "each client on one of them" } else { "a random one each time" };
+    let Settings { clients, login_clients, seconds, .. } = settings;
+    let nodes = settings.routing().description();
     let rounds = match contenders.first().map_or(0, |it| it.rounds.len()) {
         most if most > settings.rounds => format!("{} to {most}", settings.rounds),
         all => all.to_string(),
@@ -204,7 +209,7 @@ fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> Stri
         ],
     );
     text += "\nWhat went wrong in the same runs, first with one request at a time in each session, \
-             then with two:\n\n\
+             then with two that add to one counter:\n\n\
              | | writes | refused | stale reads | lost writes | writes | refused | stale reads | \
              lost writes |\n|---|---|---|---|---|---|---|---|---|\n";
     for row in rows.iter().filter(|row| row.kind != Kind::NoSessions) {
