@@ -34,6 +34,5 @@ fi
 [[ ${1-} != --install-python ]] || exit 0
 
 debian "${PACKAGES[@]}"
-cargo build -q --locked --manifest-path cluster-tests/comparisons/rust-apps/Cargo.toml \
-    --target-dir "$TOOLS/rust-apps"
+cargo build -q --locked -p rust-apps
 exec cargo x cluster --scenario applications --scenario leave-redis "$@"

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Prints the races of docs/reference/comparison.md. The program is outside of the workspace, because only
-# this report needs Redis clients.
+# Prints the races of docs/reference/comparison.md.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-exec cargo run -q --manifest-path cluster-tests/comparisons/races/Cargo.toml
+exec cargo run -q -p races

@@ -34,5 +34,7 @@ done
 
 export PATH="$folder/bin:$PATH" RUSTC="$folder/bin/rustc" CARGO_TARGET_DIR="$folder/target"
 export CARGO_BUILD_RUSTFLAGS="-D warnings"
-cargo check --locked --keep-going "${arguments[@]}" --workspace --all-targets
+# The comparisons need Linux.
+cargo check --locked --keep-going "${arguments[@]}" --workspace --all-targets \
+    --exclude benchmarks --exclude races --exclude rust-apps
 echo "systems: ok"

@@ -1,8 +1,7 @@
-//! Starts the benchmarks of real processes. They are a separate program, outside of the
-//! workspace, because only they need Redis clients.
+//! Starts the benchmarks of real processes. They are a separate program, because only they need
+//! Redis clients.
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result};
@@ -16,18 +15,9 @@ pub(crate) struct Arguments {
 
 /// Builds the program and runs one of its commands.
 pub(crate) fn run(command: &str, Arguments { arguments }: &Arguments) -> Result<ExitCode> {
-    let folder = std::env::var_os("CARGO_MANIFEST_DIR")
-        .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x bench`")?;
-    let manifest = Path::new(&folder).join("../comparisons/benchmarks/Cargo.toml");
-    // The workspace's target folder, where most dependencies are built already.
-    let this = std::env::current_exe().context("cannot find this program")?;
-    let target = this.ancestors().nth(2).context("cannot find the target folder")?;
+    // With `--workspace`, the nodes would get the features of the tests.
     let status = Command::new("cargo")
-        .args(["run", "--profile", "dist", "--quiet", "--manifest-path"])
-        .arg(manifest)
-        .arg("--target-dir")
-        .arg(target)
-        .args(["--", command])
+        .args(["run", "--profile", "dist", "--quiet", "-p", "benchmarks", "--", command])
         .args(arguments)
         .status()
         .context("cannot start cargo")?;

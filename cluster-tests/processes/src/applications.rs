@@ -58,7 +58,7 @@ impl Application {
     fn command(self, http: SocketAddr) -> Command {
         let http = http.to_string();
         let python = tools().join("python/bin/python");
-        let rust = tools().join("rust-apps/debug/rust-apps");
+        let rust = tools().with_file_name("debug").join("rust-apps");
         let file = |name: &str| format!("{ROOT}/applications/{name}");
         let with = |program: &Path, arguments: &[&str]| {
             let mut command = Command::new(program);

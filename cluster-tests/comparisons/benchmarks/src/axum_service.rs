@@ -53,7 +53,7 @@ pub(crate) async fn run(
     });
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("ready http={}", listener.local_addr()?);
-    let memory = Router::new().route("/mem", get(replica_service::mem));
+    let memory = Router::new().route("/mem", get(::service::mem));
     if has_store {
         let replica = Replica::start(replica::Config::from_env()?).await?;
         return Ok(replica.serve(listener, memory.merge(with_store(&replica))).await?);
