@@ -286,6 +286,20 @@ fn release_80bcff4c() {
     let _ = |session: &replica::Session, key: replica::Register<u64>| session.take(key);
 }
 
+fn release_ade21ec6() {
+    variants!(replica::config::Program: NodeWithoutVisitors; _);
+    variants!(replica::operate::Request: Forget; _);
+
+    fields!(replica::config::CookieSection: route_name; ..);
+    fields!(replica::Status: lost_nodes; ..);
+
+    methods!(replica::keyspace::Keyspace: begin_script begin_transaction block_writes_if_final
+        end_planned_expiry expire_if_same_record for_clients forget_expected_expiries
+        get_with_record_id is_write_blocked take_turns);
+    methods!(replica::operate::PortOperators: new answer);
+    methods!(replica::Replica: route_cookie);
+}
+
 /// The documentation hides these, but they were released.
 async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
     methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys
@@ -297,5 +311,16 @@ async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Ke
     if let Ok(mut turn) = keys.take_turn(key).await {
         turn.keep().await;
         turn.finish();
+    }
+    keys.visit_hash(key, |_name, _value| {}).await.ok();
+    if let Ok(turns) = keys.take_turns(&[key]).await {
+        let mut batch = keys.begin_script(turns);
+        batch.keys();
+        batch.keep_new_keys().await.ok();
+        if batch.keep_turns().await {
+            batch.finish().await.ok();
+        } else {
+            batch.abort().await;
+        }
     }
 }

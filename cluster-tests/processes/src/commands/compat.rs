@@ -49,14 +49,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
         let is_built = age == 0 || arguments.earlier;
         for part in parts {
             let result = match part {
-                Part::Programs => check_programs(release),
+                Part::Programs if is_built => check_programs(release),
                 Part::Interfaces if is_built => check_interfaces(release, &current),
                 Part::Files if is_built => check_files(release, &current),
                 Part::Files if release.has_raft_log() => check_recorded_files(release),
                 Part::Clusters if is_built && release.shares_wire_version() => {
                     check_clusters(release, &current)
                 }
-                Part::Interfaces | Part::Files | Part::Clusters => continue,
+                Part::Programs | Part::Interfaces | Part::Files | Part::Clusters => continue,
             };
             match result {
                 Ok(summary) => println!("{part:?} of {}: ok, {summary}", release.name()),

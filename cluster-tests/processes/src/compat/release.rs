@@ -132,6 +132,12 @@ impl Release {
             for package in ["replica-protocol", "replica-session"] {
                 build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
             }
+            if self.traits.commit == RELEASES[0].commit {
+                // CI builds this release, so it gets the versions and features that are compiled
+                // already. In the current source, the comparisons enable this feature.
+                fs::copy(self.workspace.join("Cargo.lock"), self.source().join("Cargo.lock"))?;
+                build.arg("--features=redis/connection-manager");
+            }
             process::run(&mut build).context("cannot build the release")?;
         }
         Ok(NodeProgram::at(program))
