@@ -3,10 +3,10 @@
 # their code, and runs the commands as they are printed, on free ports. If a step fails, prints the
 # logs and exits with an error.
 #
-# To save builds, it uses the node and the examples that the tests have built. With --long, cargo
-# builds and installs them as printed, the library comes from the last commit, and the containers of
-# `cargo x compose up` run too; that removes any that you have started. With --only-build, it ends
-# after the build.
+# To save builds, it uses the node, the examples and the dependencies that the tests have built. With
+# --long, cargo builds and installs them as printed, the library comes from the last commit with the
+# newest dependencies, and the containers of `cargo x compose up` run too; that removes any that you
+# have started.
 # shellcheck source=/dev/null
 set -euo pipefail
 
@@ -81,6 +81,14 @@ add_dependencies() {
     commands=$(block "$1" "$2")
     [[ $option != --long ]] || commands=${commands/REPOSITORY/\"file://\$repo\"}
     source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
+}
+
+# Gives the project the versions and settings of the workspace, and the folder in which it compiles.
+# The project keeps its own features, so cargo reuses only dependencies whose features are the same.
+share_dependencies() {
+    cp -r "$repo/Cargo.lock" "$repo/.cargo" .
+    printf '[profile.dev.package."*"]\ncodegen-units = 1\n' >>.cargo/config.toml
+    export CARGO_BUILD_BUILD_DIR=${programs%/debug}
 }
 
 # Prints each Rust block of the guides as a module with public items, such as `attributes_2`.
@@ -320,16 +328,14 @@ flask_beside_a_node() {
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 # The tests of the workspace build these too, so after them this does nothing.
-[[ $option == --only-build ]] || cargo build --quiet --workspace --bin replica-node --examples
+cargo build --quiet --workspace --bin replica-node --examples
 # It takes longer than we wait for the demo.
 [[ $option != --long ]] || cargo build --quiet -p replica-node
 
 cd "$work"
 ports=$(free_ports)
-if [[ $option != --only-build ]]; then
-    demo
-    examples
-fi
+demo
+examples
 if [[ $option == --long ]]; then
     CARGO_INSTALL_ROOT=$work in_clone README.md install
     [[ -x bin/replica-node ]] || fail "cargo install has not installed replica-node"
@@ -348,13 +354,13 @@ block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
 add_dependencies docs/use/apis.md "cargo add tower-http"
 add_dependencies docs/use/how-to.md "--features testing"
+[[ $option == --long ]] || share_dependencies
 mkdir examples tests
 pasted_guide >examples/pasted.rs
 cargo build
 cargo build --example pasted
 guide_modules | cat "$repo/scripts/guide_tests.rs" - >tests/guide.rs
 cargo test --test guide --no-run
-[[ $option != --only-build ]] || exit 0
 
 echo "== the guide"
 if [[ $option == --long ]]; then

@@ -6,7 +6,7 @@ set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly PARTS=(workflows line-ends wheels arm64)
+readonly PARTS=(line-ends wheels arm64)
 readonly TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 
 # How long a node may take to start. Emulation without optimisation is slow.
@@ -50,11 +50,6 @@ pip_install() {
     fi
     "$work/venv/bin/pip" install --quiet --no-index --find-links "$2" --only-binary :all: \
         --platform "$1" --target "$3" replica-node
-}
-
-check_workflows() {
-    conda "$TARGET/tools/actionlint" actionlint
-    "$TARGET/tools/actionlint/bin/actionlint" .github/workflows/*.yml
 }
 
 # Git for Windows sets core.autocrlf. With the same bytes, it builds the same image.
@@ -184,7 +179,6 @@ work=$(mktemp -d)
 trap clean_up EXIT
 for part in "$@"; do
     case $part in
-    workflows) check_workflows ;;
     line-ends) check_line_ends ;;
     wheels) check_wheels ;;
     arm64) check_arm64 ;;

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Type-checks the workspace and its tests for macOS and Windows, with the oldest supported Rust.
-# Nothing is linked or run. micromamba installs the compiler into the target folder.
+# Type-checks the workspace and its tests for Linux, macOS and Windows, with the oldest supported
+# Rust. Nothing is linked or run. micromamba installs the compiler into the target folder.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly TARGETS=(aarch64-apple-darwin x86_64-pc-windows-msvc)
+readonly TARGETS=("$(uname -m)-unknown-linux-gnu" aarch64-apple-darwin x86_64-pc-windows-msvc)
 version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
 folder="${CARGO_TARGET_DIR:-$PWD/target}/tools/rust-$version"
 
 if [[ ! -d $folder/bin ]]; then
     packages=("rust=$version")
-    for target in "$(uname -m)-unknown-linux-gnu" "${TARGETS[@]}"; do
+    for target in "${TARGETS[@]}"; do
         packages+=("rust-std-$target=$version")
     done
     # Its dependencies are a C compiler, which this machine has.

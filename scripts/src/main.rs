@@ -2,9 +2,11 @@
 //! package depends on no other crate of the workspace, so that it builds when they do not.
 
 mod ci;
+mod fix;
 mod fuzz;
 mod mutants;
 mod passthrough;
+mod simulators;
 mod tidy;
 mod workspace;
 
@@ -26,17 +28,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Runs all checks except the tests; changes nothing. The exit status is 77 if a check cannot run.
-    Ci {
-        /// Runs the long simulations and fault tests instead, which take several hours.
-        #[arg(long)]
-        long: bool,
-        /// Runs the tests that `cargo test` leaves out instead.
-        #[arg(long, conflicts_with = "long")]
-        tests: bool,
-        /// Runs only these steps, by their names in the table of results.
-        steps: Vec<String>,
-    },
+    /// Runs jobs or steps of continuous integration. The exit status is 77 if a check cannot run.
+    Ci(ci::Arguments),
     /// Formats the code and applies automatic clippy fixes.
     Fix,
     /// Checks rules that the compiler cannot check: dependencies, purity, citations, links.
@@ -50,6 +43,12 @@ enum Task {
         #[arg(long)]
         target: Option<String>,
     },
+    /// Runs the long tests of both simulators, with optimisation.
+    Campaigns,
+    /// Checks that `protocol-sim` gives the same trace twice for one seed.
+    Determinism,
+    /// Checks that the tests in the table of mutants catch their mutants.
+    MutantTests,
     #[command(external_subcommand)]
     Passthrough(Vec<OsString>),
 }
@@ -64,19 +63,13 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> Result<ExitCode> {
     let workspace = Workspace::locate()?;
     match task {
-        Task::Ci { long, tests, steps } => {
-            let all = if *long {
-                ci::LONG_STEPS
-            } else if *tests {
-                ci::TEST_STEPS
-            } else {
-                ci::STEPS
-            };
-            ci::check(&workspace, &ci::select(all, steps)?)
-        }
-        Task::Fix => ci::fix(&workspace),
+        Task::Ci(arguments) => ci::run(&workspace, arguments),
+        Task::Fix => fix::run(&workspace),
         Task::Tidy => tidy::run(&workspace),
         Task::Fuzz { minutes, target } => fuzz::run(&workspace, *minutes, target.as_deref()),
+        Task::Campaigns => simulators::campaigns(&workspace),
+        Task::Determinism => simulators::determinism(&workspace),
+        Task::MutantTests => simulators::mutant_tests(&workspace),
         Task::Passthrough(words) => passthrough::run(&workspace, words),
     }
 }

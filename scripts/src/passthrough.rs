@@ -86,12 +86,12 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "systems",
-        "Type-checks the workspace and its tests for macOS and Windows",
+        "Type-checks the workspace for Linux, macOS and Windows, with the oldest supported Rust",
         Program::Script("scripts/systems.sh"),
     ),
     (
         "platforms",
-        "Checks the release for other platforms: [workflows] [line-ends] [wheels] [arm64]",
+        "Checks the release for other platforms: [line-ends] [wheels] [arm64]",
         Program::Script("scripts/platforms.sh"),
     ),
     (
@@ -124,11 +124,7 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
         bail!("no command `{}`; `cargo x --help` lists them", name.to_string_lossy());
     };
     let mut command = match program {
-        Program::Simulator => {
-            let copy = MutatedCopy::of(workspace)?;
-            build(&mut copy.cargo("build", &format!("{SIMULATORS} --bin {name}")))?;
-            workspace.command(&built(&format!("simulate/{name}"))?, &[])
-        }
+        Program::Simulator => workspace.command(&build_simulator(workspace, name)?, &[]),
         Program::Bench => {
             workspace.command("cargo", &["run", "--release", "-q", "-p", "bench", "--"])
         }
@@ -145,6 +141,13 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
         }
     };
     Ok(exit_code(status(command.args(arguments))?))
+}
+
+/// Builds a program of `protocol-sim` or `cluster-sim`, and returns its path.
+pub(crate) fn build_simulator(workspace: &Workspace, name: &str) -> Result<String> {
+    let copy = MutatedCopy::of(workspace)?;
+    build(&mut copy.cargo("build", &format!("{SIMULATORS} --bin {name}")))?;
+    built(&format!("simulate/{name}"))
 }
 
 fn find(mut name: &OsStr) -> Option<&'static Passthrough> {

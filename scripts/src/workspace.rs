@@ -43,12 +43,6 @@ impl Workspace {
         }
         command
     }
-
-    /// True if the command succeeds. Its output is discarded.
-    pub(crate) fn answers(&self, program: &str, arguments: &[&str]) -> bool {
-        let output = self.command(program, arguments).output();
-        output.is_ok_and(|output| output.status.success())
-    }
 }
 
 /// The target folder, which holds this program too.

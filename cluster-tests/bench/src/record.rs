@@ -14,7 +14,7 @@ use crate::{callgrind, memory};
 /// A figure may be this many percent higher than recorded.
 const TOLERANCE_PERCENT: u64 = 5;
 
-/// The exit status if the figures cannot be compared. `.ci/run` shows it as skipped.
+/// The exit status if the figures cannot be compared. `cargo x ci` shows it as skipped.
 const SKIPPED: u8 = 77;
 
 const COMMENT: &str =
