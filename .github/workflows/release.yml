@@ -35,6 +35,14 @@ jobs:
           fi
       - run: cargo publish --workspace --locked --dry-run
 
+  test:
+    needs: check
+    uses: ./.github/workflows/test.yml
+
+  long:
+    needs: check
+    uses: ./.github/workflows/long.yml
+
   # Each processor has its own runner, so that the files are also tested on it.
   linux:
     needs: check
@@ -59,16 +67,18 @@ jobs:
         run: |
           rm target/artifacts/SHA256SUMS
           [[ $RUNNER_ARCH == X64 ]] || rm target/artifacts/*.jar target/artifacts/*.pom
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: target/artifacts
           if-no-files-found: error
 
-  # Only wheels, so that a requirements file with replica-node installs on a laptop.
+  # Only wheels, so that a requirements file with replica-node installs on a laptop. The jobs `files`
+  # and `wheels` wait for them, and go on without a wheel that has failed.
   laptops:
     needs: check
     strategy:
+      fail-fast: false
       matrix:
         include:
           - { runner: macos-15, target: aarch64-apple-darwin, program: replica-node }
@@ -107,14 +117,17 @@ jobs:
           trap 'kill $!' EXIT
           curl --fail --retry 30 --retry-delay 1 --retry-all-errors http://127.0.0.1:7001/health
           python -c 'import redis; port = redis.Redis("127.0.0.1"); port.set("a", "1", ex=60); assert port.get("a") == b"1"'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: target/artifacts
           if-no-files-found: error
 
   files:
-    needs: [linux, laptops]
+    needs: [test, long, linux, laptops]
+    if: >-
+      !cancelled() && needs.test.result == 'success' && needs.long.result == 'success' &&
+      needs.linux.result == 'success'
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -123,7 +136,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - run: |
@@ -135,11 +148,11 @@ jobs:
           gh release edit "$GITHUB_REF_NAME" --draft=false
 
   image:
-    needs: [linux, laptops]
+    needs: [test, long, linux]
     runs-on: ubuntu-24.04
     environment: release
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - env:
@@ -158,13 +171,16 @@ jobs:
           docker buildx imagetools create --tag "$name" "$name-x86_64" "$name-aarch64"
 
   wheels:
-    needs: [linux, laptops]
+    needs: [test, long, linux, laptops]
+    if: >-
+      !cancelled() && needs.test.result == 'success' && needs.long.result == 'success' &&
+      needs.linux.result == 'success'
     runs-on: ubuntu-24.04
     environment: release
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - run: mkdir dist && mv ./*.whl dist
@@ -173,7 +189,7 @@ jobs:
           skip-existing: true
 
   crates:
-    needs: [linux, laptops]
+    needs: [test, long, linux]
     runs-on: ubuntu-24.04
     environment: release
     steps:

@@ -1,17 +1,28 @@
-# Runs the test command of the README for each push. `.ci/run` has the other checks.
+# All jobs of `cargo x ci` except `long`: for a pull request, for main, and before a release.
 name: test
 
-on: [push, pull_request]
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
 
 permissions:
   contents: read
 
 jobs:
-  test:
+  linux:
+    uses: ./.github/workflows/checks.yml
+    with:
+      names: '["lint", "test", "simulate", "system", "msrv"]'
+
+  laptops:
+    # These systems are not supported, so they do not hold a release back.
+    if: github.ref_type != 'tag'
     strategy:
       fail-fast: false
       matrix:
-        system: [ubuntu-24.04, macos-15, windows-2025]
+        system: [macos-15, windows-2025]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 40
     steps:
