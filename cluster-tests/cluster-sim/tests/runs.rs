@@ -24,7 +24,7 @@ fn no_promise_breaks_in_the_first_storm_of_each_mode() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn a_seed_repeats_a_run_to_the_last_datagram() {
     let runs = [
         "storm --mode all-to-all --seed 0",
@@ -39,7 +39,7 @@ fn a_seed_repeats_a_run_to_the_last_datagram() {
 }
 
 #[test]
-#[ignore = "needs the mutants; `cargo x ci --tests` runs it"]
+#[ignore = "needs the mutants; `cargo x ci campaigns` runs it"]
 fn a_violation_fails_and_names_its_run() {
     let output = simulate("logs-too-old --mode all-to-all --from 3 --without LogsExpire");
     let printed = String::from_utf8_lossy(&output.stdout);

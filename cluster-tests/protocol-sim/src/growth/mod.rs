@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long; `cargo x ci --tests` runs it"]
+    #[ignore = "long; `cargo x ci test` runs it"]
     fn the_cost_per_node_does_not_grow_with_the_cluster() {
         for (backups, sizes) in [(1, [4, 8]), (2, [5, 20])] {
             let copies = crate::copies(backups + 1);
@@ -216,7 +216,7 @@ mod tests {
 
     /// Tests rule suspect-silent-peers (D1): two heartbeats per second to each neighbour.
     #[test]
-    #[ignore = "long; `cargo x ci --tests` runs it"]
+    #[ignore = "long; `cargo x ci test` runs it"]
     fn heartbeats_go_to_neighbours_only() {
         for members in [2, 8, 17, 30] {
             let plan = Plan { sessions: 5, ..small(members, crate::copies(2)) };

@@ -8,7 +8,7 @@ fn explored(plan: &Plan, depth: usize) -> Explored {
 
 /// Three events in any order violate no invariant, in any plan.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn three_events_in_any_order_break_nothing() {
     for nodes in [2, 3] {
         for plan in Plan::all(nodes) {
@@ -21,7 +21,7 @@ fn three_events_in_any_order_break_nothing() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn a_search_is_deterministic() {
     let plan = Plan::named("move", 2).expect("a plan");
     assert_eq!(explored(&plan, 4).levels, explored(&plan, 4).levels);

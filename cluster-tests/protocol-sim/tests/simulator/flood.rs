@@ -108,14 +108,14 @@ fn flood(visits: u64, per_second: u64, bytes_max: usize) {
 /// Tests rules memory-pressure (M1) and keep-tombstones (T3): a twentieth of the flood below, on a
 /// node with a twentieth of the memory.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn a_flood_of_visits_and_logins_does_not_fill_a_node() {
     flood(250_000, 5_000, (256 << 20) / 20);
 }
 
 /// Tests rules memory-pressure (M1) and keep-tombstones (T3). It takes three minutes of one core.
 #[test]
-#[ignore = "long; `cargo x ci --long flood` runs it"]
+#[ignore = "long; `cargo x ci flood` runs it"]
 fn five_million_visits_and_a_million_logins_do_not_fill_a_node() {
     flood(5_000_000, 5_000, 256 << 20);
 }

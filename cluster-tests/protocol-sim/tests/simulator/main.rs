@@ -1,4 +1,4 @@
-//! The protocol under the simulator. `cargo x ci --tests` runs the long campaigns, with optimisation.
+//! The protocol under the simulator. `cargo x ci campaigns` runs the long campaigns, with optimisation.
 
 mod explorer;
 mod flood;

@@ -1,4 +1,4 @@
-//! Storms: runs with random faults; no promise may break. `cargo x ci --long` has many more.
+//! Storms: runs with random faults; no promise may break. `cargo x ci long` has many more.
 
 use protocol_sim::{CoveragePoint, FaultKind, Scenario, Views};
 
@@ -21,38 +21,38 @@ fn no_promise_breaks_in_the_first_storms_of_each_kind() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_800_storms_over_three_nodes() {
     storm(&Scenario::default(), 0..800);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_150_storms_over_five_nodes() {
     storm(&Scenario { nodes: 5, ..Scenario::default() }, 1_000..1_150);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_50_storms_over_one_or_two_nodes() {
     storm(&Scenario { nodes: 2, ..Scenario::default() }, 2_000..2_040);
     storm(&Scenario { nodes: 1, ..Scenario::default() }, 3_000..3_010);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_every_member() {
     storm(&Scenario::of(Views::AgreedAll), 0..500);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_500_storms_that_begin_with_a_copy_at_some_members() {
     storm(&Scenario::of(Views::AgreedBackups), 0..500);
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn the_same_seed_gives_an_identical_run() {
     let views = [Views::Fixed, Views::AgreedAll, Views::AgreedBackups];
     for (seed, views) in (7..).zip(views) {
@@ -67,7 +67,7 @@ fn the_same_seed_gives_an_identical_run() {
 
 /// Without effective faults, the storms would prove nothing.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn every_kind_of_fault_is_injected() {
     for views in [Views::Fixed, Views::AgreedBackups] {
         let quiet = Scenario { faults: Vec::new(), storm_ms: 20_000, ..Scenario::of(views) };
@@ -85,7 +85,7 @@ fn every_kind_of_fault_is_injected() {
 
 /// Faults that are meant to cause a situation do cause it.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci campaigns` runs it"]
 fn membership_faults_cause_their_situations() {
     let pairs = [
         (FaultKind::Drain, CoveragePoint::Drained),

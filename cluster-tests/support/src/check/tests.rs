@@ -263,7 +263,7 @@ fn long_history() -> Vec<Step> {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_violation_is_found_anywhere_in_a_long_history() {
     let steps = long_history();
     assert_eq!(found(&steps), []);

@@ -93,7 +93,7 @@ fn compact_bomb() -> Vec<u8> {
 
 /// Tests rule frame-format (W1): a frame takes a limited amount of memory, whatever it contains.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn no_frame_makes_the_decoder_take_much_memory() {
     let bombs = bombs();
     let before = peaks().expect("Linux reports the peak memory");

@@ -257,7 +257,7 @@ fn bound_ends_period_ms() {
 
 /// All sessions of a user are in one shard, which keeps a sixteenth of the ends.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn bound_ends_kept_max_and_ends_answered_max() {
     let app = Application::start("");
     let end_sessions = |count: usize| {

@@ -19,7 +19,7 @@ fn the_version_includes_the_wire_version() {
 }
 
 #[test]
-#[ignore = "needs git and a clone; `cargo x ci --tests` runs it"]
+#[ignore = "needs git and a clone; `cargo x ci test` runs it"]
 fn the_version_names_the_commit() {
     let head = Command::new("git").args(["rev-parse", "--short=8", "HEAD"]).output().unwrap();
     assert!(head.status.success(), "this source is not in a git repository");

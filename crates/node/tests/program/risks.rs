@@ -114,7 +114,7 @@ fn a_drain_succeeds_if_another_member_takes_over() {
 
 /// Tests rule join-with-room (M3). With a copy of every session, each node would be above 90 %.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_change_of_the_mode_is_refused_without_room() {
     let secret = new_secret();
     let seeds = free_udp_ports(3).unwrap();

@@ -183,19 +183,19 @@ async fn compare_tower(has_layer: bool) {
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn tower_sessions_behaves_as_with_its_own_store() {
     compare_tower(false).await;
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn tower_sessions_in_the_layer_behaves_as_with_its_own_store() {
     compare_tower(true).await;
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn actix_session_behaves_as_with_its_own_store() {
     let store = ReplicaStore::new(&Replica::local().await.unwrap());
     let memory = MemorySessionStore::new();

@@ -15,7 +15,7 @@ const CART: Register<String> = Register::new("cart");
 /// Tests rule memory-pressure (M1): a session that would exceed the limit is unchanged, its user
 /// can sign out, and another user can sign in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn a_full_node_says_so_and_loses_nothing() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;
     let node = cluster.node(1);
@@ -52,7 +52,7 @@ async fn a_full_node_says_so_and_loses_nothing() {
 
 /// Tests rule memory-pressure (M1): `/health` names the remedy while a node is full, and only then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn a_full_node_tells_its_operator() {
     let cluster = Cluster::start_with("limits.memory = \"16MiB\"").await;
     let node = cluster.node(1);

@@ -173,7 +173,7 @@ async fn expired_keys_are_removed_and_announced_on_every_node() {
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn values_beyond_the_limits_are_refused_and_change_nothing() {
     let node = Replica::local_with("limits.memory = '16MiB'").await.unwrap();
     let keys = keyspace(&node);

@@ -92,7 +92,7 @@ async fn without_a_majority_a_node_refuses_writes_if_configured() {
 
 /// Promise P8: a full node refuses new sessions with a clear message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn a_full_node_begins_no_session_and_serves_the_others() {
     let cluster = Cluster::start_with("limits = { memory = \"16MiB\" }").await;
     let app = cluster.app(1);

@@ -137,7 +137,7 @@ async fn oauth_rounds(session: &Session, rounds: usize) {
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn one_key_for_each_oauth_state_works_for_100_000_rounds() {
     let session = new_session().await;
     oauth_rounds(&session, 100_000).await;

@@ -128,7 +128,7 @@ async fn costs(members: u32) -> Vec<(&'static str, u64, u64)> {
 }
 
 #[tokio::test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 async fn a_command_for_100_000_members_allocates_at_most_twice_as_much_as_for_1_000() {
     let small = costs(1_000).await;
     let large = costs(100_000).await;

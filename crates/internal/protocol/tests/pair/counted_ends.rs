@@ -100,7 +100,7 @@ fn a_sign_out_everywhere_counts_each_session_once() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_timeout_counts_once_whichever_owner_has_failed() {
     for failed in [None, Some(0), Some(1)] {
         let mut net = reporting(Net::synced(2));

@@ -145,7 +145,7 @@ fn shoppers_evicted_by_a_flood(mut net: Net) -> usize {
 /// Tests rule memory-pressure (M1): the shoppers have the oldest sessions, and the flood is over
 /// before their last access is due for an update.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn idle_sessions_are_evicted_before_those_in_use() {
     for nodes in [1, 3] {
         let net = Net::synced_with(nodes, |options| options.bytes_max = 1_000_000);
@@ -156,7 +156,7 @@ fn idle_sessions_are_evicted_before_those_in_use() {
 /// Tests rule memory-pressure (M1): one owner always notices the shortage first. If it chose only
 /// among some slots, it would empty them, while idle sessions stay in the others.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn idle_sessions_are_evicted_first_whichever_owner_is_short_of_memory() {
     let net = Net::synced_with(3, |options| small(options, 1_000_000));
     assert_eq!(shoppers_evicted_by_a_flood(net), 0);
@@ -165,7 +165,7 @@ fn idle_sessions_are_evicted_first_whichever_owner_is_short_of_memory() {
 /// Tests rule keep-tombstones (T3): visitors who never return leave room for others. Their
 /// tombstones would fill this node ten times if they were kept as long as those of users.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn evictions_do_not_fill_a_node() {
     let mut net = Net::synced_with(1, |options| options.bytes_max = 40_000);
     for number in 0..2_500 {
@@ -190,7 +190,7 @@ fn fill_with_tombstones(net: &mut Net) {
 /// Tests rule keep-tombstones (T3): a session that ended while memory was short does not come back,
 /// neither after a partition shorter than its idle timeout nor after a longer one.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_short_lived_tombstone_outlasts_idle_copies() {
     for cut_ms in [IDLE_MS / 2, IDLE_MS + 40_000] {
         let mut net = Net::synced_with(2, |options| options.bytes_max = 40_000);

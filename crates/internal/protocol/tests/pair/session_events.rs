@@ -14,7 +14,7 @@ fn reported(net: &mut Net, host: usize) -> Vec<(SessionKey, SessionChange)> {
 
 /// Tests rule one-owner-reports (D11).
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn each_event_is_reported_once() {
     let mut net = Net::synced(3);
     let expected = [

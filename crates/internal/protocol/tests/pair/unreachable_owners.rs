@@ -108,7 +108,7 @@ fn a_deadline_within_the_grace_period_is_kept() {
 /// Tests rules confirm-idle (E1) and read-covers-token (K2): the same for checking whether a
 /// session is idle.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn an_idle_copy_is_not_refused_during_a_reconnect() {
     let mut net = Net::with_session(2);
     net.lose_replication_from(0);

@@ -299,7 +299,7 @@ async fn addresses_are_validated_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs ::1; `cargo x ci --tests` runs it"]
+#[ignore = "needs ::1; `cargo x ci test` runs it"]
 async fn ipv6_works_as_well() {
     let cluster = Cluster::new("c1");
     let start =

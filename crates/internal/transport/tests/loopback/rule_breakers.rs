@@ -154,7 +154,7 @@ async fn more_connections_than_the_limit_are_refused() {
 /// Attackers without a certificate, from other addresses than the member's.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs 127.0.0.2 and up; `cargo x ci --tests` runs it"]
+#[ignore = "needs 127.0.0.2 and up; `cargo x ci test` runs it"]
 async fn half_open_handshakes_keep_no_member_out() {
     use transport::hostile::HalfOpen;
 

@@ -159,7 +159,7 @@ fn differences(
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn parallel_commands_get_the_replies_that_redis_gives() {
     for mode in MODES {
         let nodes = start_all(&mut cluster_commands(3, mode, &[("REPLICA__RESP__WAIT_MAX", "1m")]));
@@ -169,7 +169,7 @@ fn parallel_commands_get_the_replies_that_redis_gives() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn transactions_exclude_each_other_also_while_a_redis_has_the_keys() {
     let redis = Redis::start(&[]).unwrap();
     let url = redis.url();
@@ -198,7 +198,7 @@ fn fill_memory(client: &mut RespClient) {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn parallel_deletions_and_expiries_get_these_replies_also_while_memory_is_full() {
     let variables = [("REPLICA__RESP__WAIT_MAX", "1m"), ("REPLICA__LIMITS__MEMORY", "16MiB")];
     let nodes = start_all(&mut cluster_commands(3, MODES[0], &variables));
@@ -282,7 +282,7 @@ fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_crash_in_a_script_leaves_no_key_without_an_expiry() {
     const SLOW: &str = "redis.call('INCR', KEYS[1]) redis.call('SETNX', KEYS[2], 1)
         for _ = 1, 990 do redis.call('INCR', 'steps') end

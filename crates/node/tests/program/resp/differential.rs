@@ -215,7 +215,7 @@ fn connect(address: SocketAddr) -> [RespClient; 3] {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn three_nodes_answer_like_redis() {
     let server = Redis::start(&[]).unwrap();
     let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());

@@ -109,7 +109,7 @@ fn a_limit_of_five_lets_five_pass() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_limit_of_five_lets_five_pass_in_both_modes_as_on_redis() {
     let redis = Redis::start(&[]).unwrap();
     for (name, script) in LIMITERS {
@@ -121,7 +121,7 @@ fn a_limit_of_five_lets_five_pass_in_both_modes_as_on_redis() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn the_turn_of_a_crashed_node_passes_on_and_its_script_is_not_repeated() {
     const SLOW: &str = "redis.call('INCR', KEYS[1])
         for _ = 1, 990 do redis.call('INCR', 'steps') end
@@ -155,7 +155,7 @@ fn a_script_that_cannot_begin_gets_loading() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_script_whose_write_is_in_doubt_gets_an_error_that_no_client_repeats() {
     let variables =
         [("REPLICA__REPLICATION__ACK_REQUIRED", "true"), ("REPLICA__REPLICATION__ACK", "all")];

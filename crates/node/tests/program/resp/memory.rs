@@ -33,7 +33,7 @@ fn by_default_a_full_node_refuses_new_keys_and_still_releases_locks() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn with_eviction_crawlers_make_room_for_new_sessions() {
     let variables = [MEMORY, ("REPLICA__RESP__MAXMEMORY_POLICY", "volatile-lru")];
     let mut commands = cluster_commands(3, MODES[0], &variables);

@@ -46,7 +46,7 @@ fn info_counts_keys_and_the_questions_of_monitors_are_no_refusals() {
 }
 
 #[test]
-#[ignore = "needs prometheus-redis-exporter; `cargo x ci --tests` runs it"]
+#[ignore = "needs prometheus-redis-exporter; `cargo x ci test` runs it"]
 fn redis_exporter_counts_keys_and_causes_no_refusal() {
     let node = node_with_keys();
     let address = free_tcp_ports(1).unwrap()[0];

@@ -100,7 +100,7 @@ fn a_holder_of_symfonys_lock_expires_by_itself() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_writer_of_symfonys_lock_is_alone_across_nodes() {
     /// What a writer adds to `holders`; a reader adds 1.
     const WRITER: usize = 100;

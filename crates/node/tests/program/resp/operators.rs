@@ -50,7 +50,7 @@ fn json(node: &Command, line: &str, input: &str) -> Value {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn an_operator_finds_and_ends_keys_without_seeing_an_id() {
     let mut commands = cluster_commands(3, MODES[1], &[("REPLICA__RESP__FINAL", "sess:*")]);
     let nodes = start_all(&mut commands);
@@ -94,7 +94,7 @@ fn an_operator_finds_and_ends_keys_without_seeing_an_id() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_deleted_key_differs_from_an_expired_one() {
     let mut commands = cluster_commands(3, MODES[1], &[("REPLICA__RESP__FINAL", "sess:*")]);
     let nodes = start_all(&mut commands);

@@ -139,7 +139,7 @@ fn a_slow_request_does_not_undo_a_final_logout(race: &mut Race) -> Result<(), St
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn commands_that_race_end_as_if_one_had_been_first() {
     for mode in MODES {
         let nodes =
@@ -194,7 +194,7 @@ fn count_on_all(nodes: &[Node], each: usize) -> Vec<i64> {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_limit_is_passed_by_at_most_one_for_each_other_node() {
     assert_eq!(count_on_all(&[Node::alone(&[])], 50), Vec::from_iter(1..=200));
     for mode in MODES {

@@ -93,7 +93,7 @@ fn no_single_call_of_the_library_runs_for_long() {
 }
 
 #[test]
-#[ignore = "computes for 2 s; `cargo x ci --tests` runs it"]
+#[ignore = "computes for 2 s; `cargo x ci test` runs it"]
 fn few_instructions_on_large_strings_are_stopped_by_their_time() {
     assert_refused(&[(
         "local s = ('1'):rep(2e6) while true do tonumber(s) end",

@@ -107,7 +107,7 @@ fn scripts_convert_values_and_errors() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn redis_gives_the_same_replies_to_these_scripts() {
     check_examples(&mut Redis::start(&[]).unwrap().client().unwrap());
 }

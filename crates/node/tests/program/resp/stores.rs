@@ -110,7 +110,7 @@ fn replayed_stores_work_with_backups() {
 
 /// Prints the longest wait; see it with `--nocapture`.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn no_command_fails_when_another_node_is_killed() {
     for mode in MODES {
         let mut nodes = start_all(&mut cluster_commands(3, mode, &[]));
@@ -143,7 +143,7 @@ fn no_command_fails_when_another_node_is_killed() {
 
 /// About every third lock is on its way to the victim when that is killed.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_free_lock_is_granted_when_the_node_that_decides_is_killed() {
     for mode in MODES {
         let mut nodes = start_all(&mut cluster_commands(3, mode, &[]));
@@ -164,7 +164,7 @@ fn a_free_lock_is_granted_when_the_node_that_decides_is_killed() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn keys_survive_a_stop_of_all_nodes() {
     for (mode, is_clean) in MODES.into_iter().zip([true, false]) {
         let folder = tempfile::tempdir().unwrap();

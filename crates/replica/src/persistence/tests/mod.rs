@@ -267,7 +267,7 @@ fn read_damaged(dir: &TempDir, bytes: &[u8]) -> Option<bool> {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_log_that_is_cut_at_any_byte_loses_its_last_write_or_is_refused() {
     let dir = with_log(&[]);
     let found: Vec<_> = (0..=GOLDEN.len()).map(|end| read_damaged(&dir, &GOLDEN[..end])).collect();
@@ -276,7 +276,7 @@ fn a_log_that_is_cut_at_any_byte_loses_its_last_write_or_is_refused() {
 }
 
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn a_change_of_any_byte_is_noticed_and_undoes_no_logout() {
     let dir = with_log(&[]);
     let changed = |at: usize| {

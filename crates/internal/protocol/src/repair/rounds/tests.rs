@@ -276,7 +276,7 @@ fn shards_fall_into_step_with_each_other_but_not_for_all_peers() {
 
 /// Tests rule pull-repair (R1): the interval varies by a fifth at most.
 #[test]
-#[ignore = "long; `cargo x ci --tests` runs it"]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn bound_repair_interval_ms() {
     let (mut repair, mut number) = started();
     let mut started = NOW;

@@ -15,7 +15,7 @@ use crate::resp::support::{Node, expect};
 use crate::support::refused;
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_wrong_address_or_password_is_explained_and_changes_nothing() {
     let redis = Redis::start(&["--requirepass", "right-hunter2"]).unwrap();
     let nowhere = free_tcp_ports(1).unwrap()[0];
@@ -51,7 +51,7 @@ fn a_wrong_address_or_password_is_explained_and_changes_nothing() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_command_that_the_redis_has_renamed_is_named() {
     for command in ["INFO", "EVAL", "SELECT"] {
         let redis = Redis::start(&["--rename-command", command, "hidden"]).unwrap();
@@ -87,7 +87,7 @@ fn user(redis: &Redis, rules: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_user_with_only_its_own_keys_and_no_transactions_moves_in_and_back() {
     let redis = Redis::start(&[]).unwrap();
     expect_at(redis.address, &[("SET foreign:1 other", "OK")]);
@@ -107,7 +107,7 @@ fn a_user_with_only_its_own_keys_and_no_transactions_moves_in_and_back() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn check_tries_every_command_that_both_moves_send() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -137,7 +137,7 @@ fn check_tries_every_command_that_both_moves_send() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_write_is_not_sent_if_the_user_may_not_run_the_script_that_follows_it() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &user(&redis, "-eval -multi"))]);
@@ -146,7 +146,7 @@ fn a_write_is_not_sent_if_the_user_may_not_run_the_script_that_follows_it() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn clients_that_cannot_be_seen_count_as_not_checked() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &user(&redis, "-client"))]);
@@ -157,7 +157,7 @@ fn clients_that_cannot_be_seen_count_as_not_checked() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn tls_needs_a_certificate_that_is_trusted_itself_or_by_its_issuer() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();

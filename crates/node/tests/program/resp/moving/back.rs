@@ -8,7 +8,7 @@ use crate::everybody::changes;
 use crate::resp::support::{Node, expect};
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_cluster_that_never_had_a_redis_moves_to_one() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
@@ -22,7 +22,7 @@ fn a_cluster_that_never_had_a_redis_moves_to_one() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_node_that_misses_the_end_of_a_move_back_serves_nothing() {
     let mut redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
@@ -45,7 +45,7 @@ fn a_node_that_misses_the_end_of_a_move_back_serves_nothing() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn keys_do_not_move_into_a_redis_that_is_too_small() {
     let redis = Redis::start(&["--maxmemory", "6mb"]).unwrap();
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
@@ -63,7 +63,7 @@ fn keys_do_not_move_into_a_redis_that_is_too_small() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_key_that_never_moved_in_stays_although_it_has_the_prefix_of_sessions() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -82,7 +82,7 @@ fn a_key_that_never_moved_in_stays_although_it_has_the_prefix_of_sessions() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn without_a_ledger_only_keys_with_a_prefix_of_the_nodes_are_deleted() {
     let redis = Redis::start(&[]).unwrap();
     // What a move in of release 0.2.0 leaves.
@@ -100,7 +100,7 @@ fn without_a_ledger_only_keys_with_a_prefix_of_the_nodes_are_deleted() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_redis_that_the_keys_did_not_come_from_keeps_those_of_another_site() {
     let redis = Redis::start(&[]).unwrap();
     expect_at(redis.address, &[("SET sess:other bob", "OK")]);
@@ -111,7 +111,7 @@ fn a_redis_that_the_keys_did_not_come_from_keeps_those_of_another_site() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_selection_must_cover_the_sessions_that_have_ended() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);

@@ -8,7 +8,7 @@ use super::{FORWARDING, MOVE_FROM, assert_has, expect_at, fail, fill, health, su
 use crate::resp::support::{Node, expect};
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn until_the_move_both_sides_see_the_same_keys_and_messages() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -49,7 +49,7 @@ fn until_the_move_both_sides_see_the_same_keys_and_messages() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn while_redis_is_down_commands_fail_and_no_key_is_called_absent() {
     let mut redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -65,7 +65,7 @@ fn while_redis_is_down_commands_fail_and_no_key_is_called_absent() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_full_redis_serves_reads_and_logouts_and_can_be_left() {
     let redis = Redis::start(&[]).unwrap();
     fill(redis.address, "sess:", 600, 10);
@@ -84,7 +84,7 @@ fn a_full_redis_serves_reads_and_logouts_and_can_be_left() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn after_a_fail_over_the_next_write_reaches_the_new_primary() {
     let old = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &old.url())]);

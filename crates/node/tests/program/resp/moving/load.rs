@@ -65,7 +65,7 @@ impl Writer {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn no_write_or_logout_is_lost_or_doubled_while_keys_move() {
     const WRITES_AROUND: u64 = 300;
     let seed = fastrand::u64(..u64::MAX / 2);
@@ -107,7 +107,7 @@ fn no_write_or_logout_is_lost_or_doubled_while_keys_move() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_large_set_that_keeps_changing_moves_or_is_named_with_its_remedy() {
     const NAME: &str = "spring:session:sessions:expirations";
     let redis = Redis::start(&[]).unwrap();

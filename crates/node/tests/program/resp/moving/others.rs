@@ -56,7 +56,7 @@ impl SharedRedis {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn beside_another_application_only_the_prefixes_of_the_nodes_move() {
     let mut shared = SharedRedis::start();
     assert_has(&fail(&shared.node, "move-in"), &["other clients still use", "--ignore-clients"]);
@@ -69,7 +69,7 @@ fn beside_another_application_only_the_prefixes_of_the_nodes_move() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn beside_other_clients_a_node_without_traffic_needs_a_selection() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -82,7 +82,7 @@ fn beside_other_clients_a_node_without_traffic_needs_a_selection() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn foreign_keys_that_have_moved_in_keep_their_changes_also_if_the_move_back_fails() {
     let mut shared = SharedRedis::start();
     expect(&mut shared.shop, &[("SET lock:brief token PX 5000", "OK")]);
@@ -112,7 +112,7 @@ fn foreign_keys_that_have_moved_in_keep_their_changes_also_if_the_move_back_fail
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn after_a_move_in_of_the_release_before_only_the_prefixes_of_the_nodes_move_back() {
     let mut shared = SharedRedis::start();
     succeed(&shared.node, "move-in --ignore-clients --match *");
@@ -134,7 +134,7 @@ fn after_a_move_in_of_the_release_before_only_the_prefixes_of_the_nodes_move_bac
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_key_that_both_sides_have_changed_stops_the_move_back() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -154,7 +154,7 @@ fn a_key_that_both_sides_have_changed_stops_the_move_back() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_write_of_another_client_survives_at_every_moment_of_a_move_back() {
     const KEYS: usize = 1_000;
     let redis = Redis::start(&[]).unwrap();
@@ -183,7 +183,7 @@ fn a_write_of_another_client_survives_at_every_moment_of_a_move_back() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_cache_that_was_left_behind_and_a_redis_that_was_tidied_do_not_stop_the_move_back() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -197,7 +197,7 @@ fn a_cache_that_was_left_behind_and_a_redis_that_was_tidied_do_not_stop_the_move
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_sentinel_is_no_other_client() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -208,7 +208,7 @@ fn a_sentinel_is_no_other_client() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_key_of_elasticache_never_moves() {
     const NAME: &str = "ElastiCacheMasterReplicationTimestamp";
     let redis = Redis::start(&[]).unwrap();
@@ -238,7 +238,7 @@ fn beside_client<T>(redis: &Redis, commands: &[&str], action: impl FnOnce() -> T
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_key_that_another_client_of_the_prefix_has_deleted_does_not_return() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -254,7 +254,7 @@ fn a_key_that_another_client_of_the_prefix_has_deleted_does_not_return() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_watch_sees_the_key_of_a_script_and_takes_no_other_argument_for_a_key() {
     const MOVE_IN: &str = "move-in --ignore-clients --watch 1";
     let redis = Redis::start(&[]).unwrap();

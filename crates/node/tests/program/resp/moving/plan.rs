@@ -11,7 +11,7 @@ use super::{FORWARDING, MOVE_FROM, RECORDS, assert_has, beside, expect_at, fail,
 use crate::resp::support::{MODES, Node, cluster_commands, expect, start_all};
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_dry_run_prints_the_plan_and_changes_nothing() {
     let redis = Redis::start(&[]).unwrap();
     fill(redis.address, "sess:secret", 4, 512);
@@ -48,7 +48,7 @@ fn a_dry_run_prints_the_plan_and_changes_nothing() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_selection_must_cover_what_the_clients_of_every_node_use() {
     let redis = Redis::start(&[]).unwrap();
     let nodes = start_all(&mut cluster_commands(2, MODES[0], &[(MOVE_FROM, &redis.url())]));
@@ -67,7 +67,7 @@ fn a_selection_must_cover_what_the_clients_of_every_node_use() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn health_checks_and_the_nodes_themselves_are_no_other_clients() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -87,7 +87,7 @@ fn health_checks_and_the_nodes_themselves_are_no_other_clients() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_watch_of_a_busy_redis_ends_early_and_ignores_a_cache_if_told_so() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);

@@ -44,7 +44,7 @@ fn shown_digest(redis: &mut RespClient, script: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_plan_names_exactly_the_scripts_that_fail_after_the_move() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -76,7 +76,7 @@ fn the_plan_names_exactly_the_scripts_that_fail_after_the_move() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_plan_names_each_global_of_redis_that_the_port_lacks() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -103,7 +103,7 @@ fn the_plan_names_each_global_of_redis_that_the_port_lacks() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_script_that_redis_had_cached_before_the_nodes_is_checked_too() {
     let redis = Redis::start(&[]).unwrap();
     let nodes = start_all(&mut cluster_commands(2, MODES[0], &[(MOVE_FROM, &redis.url())]));
@@ -119,7 +119,7 @@ fn a_script_that_redis_had_cached_before_the_nodes_is_checked_too() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_script_that_first_runs_after_the_plan_stops_the_cutover() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);

@@ -11,7 +11,7 @@ use crate::resp::support::{Node, expect, load};
 const COUNT: &str = "redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])";
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_script_that_was_loaded_once_counts_through_a_move_in_and_back() {
     let redis = Redis::start(&[]).unwrap();
     fill(redis.address, "sess:", 500, 10);

@@ -15,7 +15,7 @@ use crate::resp::support::{
 use crate::support::run_ok;
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn after_the_move_a_node_with_the_old_setting_never_goes_back_to_redis() {
     let mut redis = Redis::start(&[]).unwrap();
     let url = redis.url();
@@ -64,7 +64,7 @@ fn assert_yields(node: &Node, remedy: &str) {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn while_redis_has_the_keys_a_node_without_the_setting_is_not_ready() {
     let redis = Redis::start(&[]).unwrap();
     let url = redis.url();
@@ -88,7 +88,7 @@ fn while_redis_has_the_keys_a_node_without_the_setting_is_not_ready() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn move_from_in_place_of_move_to_stalls_the_rollout_and_can_be_taken_back() {
     let redis = Redis::start(&[]).unwrap();
     let url = redis.url();
@@ -109,7 +109,7 @@ fn move_from_in_place_of_move_to_stalls_the_rollout_and_can_be_taken_back() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_move_the_status_and_the_error_say_to_remove_the_setting() {
     const REMEDY: &str = "remove resp.move_from";
     let mut redis = Redis::start(&[]).unwrap();
@@ -129,7 +129,7 @@ fn the_move_the_status_and_the_error_say_to_remove_the_setting() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_rollout_of_the_setting_leaves_unused_ports_ready() {
     let redis = Redis::start(&[]).unwrap();
     let mut commands = cluster_commands(3, MODES[0], &[]);
@@ -144,7 +144,7 @@ fn a_rollout_of_the_setting_leaves_unused_ports_ready() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_move_in_does_not_delete_the_sessions_that_the_cluster_had_before() {
     let redis = Redis::start(&[]).unwrap();
     let url = redis.url();

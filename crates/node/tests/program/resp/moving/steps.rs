@@ -21,7 +21,7 @@ fn assert_lives_an_hour(client: &mut RespClient, name: &str) {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn keys_move_in_and_back_with_their_times_and_logouts() {
     let redis = Redis::start(&["--databases", "32"]).unwrap();
     expect_at(
@@ -82,7 +82,7 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_repeated_move_drops_what_has_ended_since_the_first() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url()), ("REPLICA__RESP__FINAL", "sess:*")]);
@@ -105,7 +105,7 @@ fn a_repeated_move_drops_what_has_ended_since_the_first() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_move_waits_for_every_node_and_ends_with_its_command() {
     let redis = Redis::start(&[]).unwrap();
     let mut commands = cluster_commands(2, MODES[0], &[]);
@@ -131,7 +131,7 @@ fn a_move_waits_for_every_node_and_ends_with_its_command() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_move_in_stops_for_an_instance_that_begins_to_use_redis_meanwhile() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -146,7 +146,7 @@ fn a_move_in_stops_for_an_instance_that_begins_to_use_redis_meanwhile() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_command_that_reaches_redis_after_the_move_runs_in_the_cluster() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
@@ -158,7 +158,7 @@ fn a_command_that_reaches_redis_after_the_move_runs_in_the_cluster() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_move_that_fails_after_its_plan_leaves_nothing_in_the_nodes() {
     let redis = Redis::start(&[]).unwrap();
     fill(redis.address, "cache:", 1_000, 20_000);
@@ -173,7 +173,7 @@ fn a_move_that_fails_after_its_plan_leaves_nothing_in_the_nodes() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn a_move_in_removes_the_copies_that_it_does_not_select() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_TO, &redis.url())]);
@@ -203,7 +203,7 @@ fn a_move_in_removes_the_copies_that_it_does_not_select() {
 }
 
 #[test]
-#[ignore = "needs redis-server; `cargo x ci --tests` runs it"]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_verification_finds_writes_that_pass_no_node() {
     for (setting, line) in [(MOVE_FROM, "move-in --ignore-clients"), (MOVE_TO, "move-back")] {
         let redis = Redis::start(&[]).unwrap();
