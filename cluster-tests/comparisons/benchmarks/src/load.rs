@@ -615,7 +615,7 @@ fn poll_until<T>(
 
 /// A quantile, in milliseconds: `per_mille` is 990 for p99.
 pub(crate) fn quantile_ms(sorted: &[Duration], per_mille: usize) -> f64 {
-    let time = sorted.get(sorted.len() * per_mille / 1_000).or(sorted.last());
+    let time = sorted.get(sorted.len() * per_mille / 1_000).or_else(|| sorted.last());
     time.map_or(0.0, Duration::as_secs_f64) * 1e3
 }
 

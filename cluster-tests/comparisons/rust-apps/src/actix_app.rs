@@ -8,7 +8,7 @@ use actix_web::{App, HttpServer, Result};
 
 use crate::{ACCOUNT, Account, describe};
 
-pub async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
+pub(crate) async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
     let store = RedisSessionStore::new(redis).await?;
     let app = move || {
         // All instances need the same key.

@@ -1,10 +1,11 @@
 //! axum with tower-sessions and its Redis store.
 
+use std::fmt::Display;
+
 use axum::Router;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::routing::get;
-use tower_sessions::session::Error;
 use tower_sessions::{Session, SessionManagerLayer};
 use tower_sessions_redis_store::RedisStore;
 use tower_sessions_redis_store::fred::prelude::{ClientLike as _, Config, Pool};
@@ -13,7 +14,7 @@ use crate::{ACCOUNT, Account, describe};
 
 type Answer = Result<String, (StatusCode, String)>;
 
-pub async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
+pub(crate) async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
     let pool = Pool::new(Config::from_url(redis)?, None, None, None, 2)?;
     pool.init().await?;
     let app = Router::new()
@@ -26,7 +27,7 @@ pub async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
     Ok(axum::serve(tokio::net::TcpListener::bind(http).await?, app).await?)
 }
 
-fn failed(error: Error) -> (StatusCode, String) {
+fn failed(error: impl Display) -> (StatusCode, String) {
     (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }
 
