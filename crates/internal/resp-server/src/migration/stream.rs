@@ -71,11 +71,16 @@ fn connector() -> io::Result<TlsConnector> {
     let trusted = rustls_native_certs::load_native_certs().certs;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
-    let Ok(by_issuer) = WebPkiServerVerifier::builder(Arc::new(roots)).build() else {
+    let provider = rustls::crypto::CryptoProvider::get_default()
+        .ok_or_else(|| io::Error::other("the program has installed no cryptography provider"))?;
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
+    let Ok(by_issuer) = verifier.build() else {
         // No certificate at all is trusted.
         return Err(io::Error::other(rustls::Error::from(CertificateError::UnknownIssuer)));
     };
-    let config = ClientConfig::builder()
+    let config = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier { by_issuer, trusted }))
         .with_no_client_auth();
