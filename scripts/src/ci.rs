@@ -1,7 +1,8 @@
 //! `cargo x ci`: chooses jobs and steps from the [table], and runs them all, even after a failure.
 
 mod report;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod runner_tests;
 mod step;
 mod table;

@@ -27,6 +27,12 @@ pub(super) const JOBS: &[Job] = &[
         ("shellcheck", "git ls-files -z --cached --others --exclude-standard '*.sh' .ci/run \
             | xargs -0 shellcheck"),
         ("ruff", "ruff check --no-cache ."),
+        // The step `java` lints the manager. The probe needs deprecated methods to run on Tomcat 9.
+        ("javac", "git ls-files -z --cached --others --exclude-standard \
+            'cluster-tests/applications/*.java' \
+            | xargs -0 javac -Xlint:all,-classfile,-path,-deprecation -Werror -encoding UTF-8 \
+            -cp '/usr/share/tomcat10/lib/*:/usr/share/tomcat10/bin/*' \
+            -d \"${CARGO_TARGET_DIR:-target}/ci/classes\""),
         ("actionlint", "actionlint"),
         ("chart", "bash scripts/chart.sh"),
         ("package", "bash scripts/packaging/crates.sh --no-verify --quiet"),
