@@ -1,5 +1,7 @@
 //! Which nodes a read asks, and how long it waits for each.
 
+use std::cmp::Reverse;
+
 use session::{HybridTime, Incarnation, Time, VersionVector};
 
 use super::{PendingRead, ReadContext, ReadResult};
@@ -21,6 +23,13 @@ impl ReadContext<'_> {
         let needs_confirmation = self.cluster.may_have_lost_ownership(read.key.slot());
         let others =
             |peer: &Incarnation| *peer != self.cluster.local && self.cluster.is_reachable(*peer);
+        let is_first_round = !asks_all_owners && !needs_confirmation && read.request_copy.is_none();
+        if is_first_round
+            && !self.cluster.owns(read.key)
+            && let Some(owner) = self.likeliest_owner(read)
+        {
+            return vec![owner];
+        }
         let mut primary = true;
         let mut fetch_targets = Vec::new();
         for owner in self.cluster.possible_holders(read.key.slot()).filter(others) {
@@ -38,6 +47,18 @@ impl ReadContext<'_> {
             .collect::<Vec<Incarnation>>();
         fetch_targets.extend(earlier_owners);
         fetch_targets
+    }
+
+    /// The reachable owner with the latest write in the token, else the first one. An owner had all
+    /// that the client had seen before it wrote, so its answer is nearly always enough.
+    // Rule fetch-without-keeping (N3).
+    fn likeliest_owner(&self, read: &PendingRead) -> Option<Incarnation> {
+        let owners = self.cluster.placement.owners(read.key.slot());
+        let reachable = owners.filter(|owner| self.cluster.is_reachable(*owner));
+        reachable.min_by_key(|owner| {
+            let writes = read.required.iter().filter(|(writer, _)| writer.process() == *owner);
+            Reverse(writes.map(|(_, time)| time).max())
+        })
     }
 
     /// Tells whether a read must wait for the writers of missing changes. A writer that has not

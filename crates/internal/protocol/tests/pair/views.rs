@@ -5,7 +5,7 @@ use protocol::{
     Ack, AckReport, Commit, CommitOutcome, MembershipCommand, Message, Node, OpenOutcome,
     UnavailableReason, View,
 };
-use session::{Edit, SessionKey};
+use session::{Edit, SessionKey, VersionVector};
 
 use crate::support::membership::{SLOTS, copies};
 use crate::support::{
@@ -229,6 +229,46 @@ fn a_non_owner_fetches_each_time_and_keeps_nothing() {
     net.run_ms(100);
     assert!(!net.holds(1, key) && !net.holds(2, key));
     assert_eq!(net.node(1).store().bytes() + net.node(2).store().bytes(), 0);
+}
+
+/// Opens a session that must cover `seen`. Returns the number of fetches.
+fn fetches_to_open(net: &mut Net, host: usize, key: SessionKey, seen: &VersionVector) -> usize {
+    net.log.clear();
+    let OpenOutcome::Session { session, .. } = net.open(host, key, Some(seen.clone())) else {
+        panic!("expected a live session")
+    };
+    assert!(session.version.missing_from(seen).is_empty());
+    net.count(|e| matches!(e.message, Message::Fetch { .. }))
+}
+
+/// Tests rule fetch-without-keeping (N3).
+#[test]
+fn a_non_owner_asks_only_the_owner_that_wrote_last() {
+    for writer in 0..2 {
+        let mut net = Net::agreed(4, 2, 0);
+        let key = net.key_owned_by(&[0, 1]);
+        net.create(2, key);
+        net.settle();
+        net.lose_replication_from(writer);
+        let edits = net.edits(writer, key, vec![set("register", "x")]);
+        let seen = net.commit(writer, Commit { level: Ack::Local, ..edits }).version;
+        assert_eq!(fetches_to_open(&mut net, 3, key, &seen), 1, "after a write on {writer}");
+    }
+}
+
+/// Tests rule fetch-without-keeping (N3).
+#[test]
+fn a_non_owner_asks_the_others_at_once_if_the_first_answer_lacks_a_write() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    net.lose(is_replication);
+    let mut seen = VersionVector::new();
+    for writer in 0..2 {
+        let edits = net.edits(writer, key, vec![set("register", "x")]);
+        seen.join(&net.commit(writer, Commit { level: Ack::Local, ..edits }).version);
+    }
+    let began = net.time(2);
+    assert_eq!(fetches_to_open(&mut net, 2, key, &seen), 2);
+    assert!(net.time(2).since(began) < protocol::limits::HEDGE_AFTER_MS_MIN);
 }
 
 /// Tests rules confirm-absence (N1) and write-to-each-layout (V5): only authoritative owners say
