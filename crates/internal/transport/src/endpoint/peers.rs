@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
 use quinn::Side;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -154,9 +155,14 @@ fn send_offer(shared: &Shared, peer: &Peer, offer: Offer) {
     let from = offer.connection.remote_address();
     peer.record_host(Side::Server, from.ip());
     *peer.connected_from.lock() = Some(from);
-    if let Err(refused) = peer.offers.try_send(offer) {
-        shared.refuse(Refusal::Busy, format_args!("{} at {from}", peer.name));
-        refused.into_inner().refuse(Close::Busy, "too many concurrent attempts");
+    match peer.offers.try_send(offer) {
+        Ok(()) => {}
+        Err(TrySendError::Full(offer)) => {
+            shared.refuse(Refusal::Busy, format_args!("{} at {from}", peer.name));
+            offer.refuse(Close::Busy, "too many concurrent attempts");
+        }
+        // The link task of a known peer ends only with the endpoint.
+        Err(TrySendError::Closed(offer)) => offer.refuse(Close::Stopped, "this node was stopped"),
     }
 }
 

@@ -233,6 +233,26 @@ async fn a_graceful_stop_does_not_wait_longer_than_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_dials_during_a_graceful_stop_is_no_overload() {
+    let cluster = Cluster::new("c1");
+    let (a, b) = cluster.pair().await;
+    let c = cluster.start("n3");
+    let nowhere = transport::PeerAddress { address: crate::support::NOWHERE.to_owned(), ..c.at() };
+    a.endpoint.set_peers(vec![b.at(), nowhere]);
+    // `b` takes no events, so the stop lasts.
+    fill(&a, &b, Lane::Bulk);
+    let dial = async {
+        c.knows(&[&a]);
+        until(|| c.endpoint.status()[0].last_error.is_some()).await;
+    };
+    tokio::select! {
+        biased;
+        () = a.endpoint.shutdown(TIME_LIMIT) => panic!("the stop has not waited"),
+        () = dial => assert_eq!(a.counters().refused(Refusal::Busy), 0),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endpoint_that_is_dropped_stops_and_frees_its_port() {
     let (a, mut b) = Cluster::new("c1").pair().await;
     let address = a.address();
