@@ -10,7 +10,7 @@ use openraft::{AsyncRuntime, TokioRuntime};
 use tracing::instrument::WithSubscriber as _;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::{Interest, NoSubscriber};
-use tracing::{Dispatch, Event, Level, Metadata, Subscriber, dispatcher, span};
+use tracing::{Dispatch, Event, Metadata, Span, Subscriber, debug_span, dispatcher, span};
 
 use crate::BoxFuture;
 
@@ -21,15 +21,12 @@ pub(crate) enum Muting {
 }
 
 impl Muting {
-    /// Mutes openraft, unless the filter has `openraft::unmute=debug` or includes that target, as
-    /// `openraft=debug` does.
+    /// Mutes openraft, unless the application asks for its lines.
     pub(crate) fn for_current_subscriber() -> Self {
         let application = dispatcher::get_default(Dispatch::clone);
         // Without a subscriber, tracing may pass all lines of the process to the crate `log`. It
         // stops that for good once any subscriber is set.
-        if application.is::<NoSubscriber>()
-            || tracing::enabled!(target: "openraft::unmute", Level::DEBUG)
-        {
+        if application.is::<NoSubscriber>() || wants_openraft(&application) {
             return Self::Off;
         }
         Self::On(Dispatch::new(WithoutOpenraft { application }))
@@ -41,6 +38,22 @@ impl Muting {
             Self::Off => call.await,
             Self::On(dispatch) => call.with_subscriber(dispatch.clone()).await,
         }
+    }
+}
+
+/// True if a filter singles out `openraft::unmute=debug`, or if the filters of all layers include
+/// that target. One layer that takes every debug line must not fill the log of another layer.
+fn wants_openraft(application: &Dispatch) -> bool {
+    let unmute = interest(application, &debug_span!(target: "openraft::unmute", "probe"));
+    let other = interest(application, &debug_span!(target: "any_other_target", "probe"));
+    unmute.is_always() || (unmute.is_sometimes() && other.is_never())
+}
+
+/// The interest of a subscriber is "sometimes" if its layers disagree.
+fn interest(application: &Dispatch, span: &Span) -> Interest {
+    match span.metadata() {
+        Some(metadata) => application.register_callsite(metadata),
+        None => Interest::never(),
     }
 }
 
