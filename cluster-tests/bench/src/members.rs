@@ -32,11 +32,12 @@ const SESSIONS: usize = 1_000;
 
 const CART: Register<String> = Register::new("cart");
 
-/// Nodes with seeds, in `primary-backup`.
+/// Nodes with seeds.
 struct Cluster {
     /// The nodes stop before their runtime.
     nodes: Vec<Replica>,
     secret: String,
+    mode: &'static str,
     stepper: Stepper,
 }
 
@@ -44,7 +45,7 @@ struct Cluster {
 /// after each, and prints a line with the bytes and the datagrams that all nodes have sent.
 pub(crate) fn run_all() -> Result<()> {
     let stepper = Stepper::new(TURNS_PER_STEP)?;
-    let mut cluster = Cluster { nodes: Vec::new(), secret: generate_secret(), stepper };
+    let mut cluster = Cluster::new(stepper, "primary-backup");
     cluster.grow_to(1)?;
     cluster.create_sessions()?;
     for size in SIZES {
@@ -58,7 +59,18 @@ pub(crate) fn run_all() -> Result<()> {
     Ok(())
 }
 
+/// Starts a cluster in `all-to-all`, and gives the stepper back.
+pub(crate) fn start_nodes(stepper: Stepper, size: usize) -> Result<(Vec<Replica>, Stepper)> {
+    let mut cluster = Cluster::new(stepper, "all-to-all");
+    cluster.grow_to(size)?;
+    Ok((cluster.nodes, cluster.stepper))
+}
+
 impl Cluster {
+    fn new(stepper: Stepper, mode: &'static str) -> Self {
+        Self { nodes: Vec::new(), secret: generate_secret(), mode, stepper }
+    }
+
     fn measure(&mut self, time: Duration, begin: fn(&mut Self) -> Result<()>) -> Result<()> {
         let (bytes_before, datagrams_before) = self.sent();
         let end = Instant::now() + time;
@@ -90,11 +102,12 @@ impl Cluster {
         let text = format!(
             "node = {{ name = \"n{}\", listen = \"127.0.0.1:0\" }}\n\
              cluster = {{ secret = \"{}\", seeds = [{}] }}\n\
-             replication = {{ mode = \"primary-backup\" }}\n\
+             replication = {{ mode = \"{}\" }}\n\
              limits = {{ memory = \"1GiB\" }}",
             self.nodes.len() + 1,
             self.secret,
             seed.unwrap_or_default(),
+            self.mode,
         );
         let config = Config::from_toml(&text, ".")?;
         self.nodes.push(self.stepper.run(Replica::start(config))??);

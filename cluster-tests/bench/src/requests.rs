@@ -1,4 +1,4 @@
-//! Whole requests, on three nodes that share one thread: from the router to the response, and until
+//! Whole requests, on three embedded nodes: from the router to the response, and until
 //! all nodes have the write.
 
 use anyhow::{Result, ensure};
@@ -7,12 +7,13 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::COOKIE;
 use axum::routing::get;
-use replica::testing::{Browser, cluster};
+use replica::testing::Browser;
 use replica::{Register, Replica, Session, SessionLayer};
 use stats_alloc::INSTRUMENTED_SYSTEM;
 use tower::Service as _;
 
 use crate::calls::finished;
+use crate::members::start_nodes;
 use crate::stepper::Stepper;
 
 /// How often each request is counted. The instructions of the first include the warm-up.
@@ -55,8 +56,8 @@ const LAST_PAGE: Register<String> = Register::new("last_page");
 /// A cluster, and a visitor who uses its nodes in turns.
 struct Site {
     /// The nodes stop before their runtime.
-    nodes: [Replica; 3],
-    apps: [Router; 3],
+    nodes: Vec<Replica>,
+    apps: Vec<Router>,
     bare_app: Router,
     browser: Browser,
     stepper: Stepper,
@@ -87,9 +88,8 @@ pub(crate) fn run_all() -> Result<()> {
 
 impl Site {
     fn start() -> Result<Self> {
-        let stepper = Stepper::new(TURNS_PER_STEP)?;
-        let nodes = stepper.run(cluster())??;
-        let apps = nodes.each_ref().map(app);
+        let (nodes, stepper) = start_nodes(Stepper::new(TURNS_PER_STEP)?, 3)?;
+        let apps = nodes.iter().map(app).collect();
         let bare_app = Router::new().route(BARE_PATH, get(bare)).with_state(());
         let mut site = Self { nodes, apps, bare_app, browser: Browser::default(), stepper };
         let mut browser = Browser::default();

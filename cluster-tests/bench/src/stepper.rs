@@ -1,4 +1,4 @@
-//! A runtime for whole nodes, which share its one thread.
+//! The runtime of an application with whole nodes. It takes turns with their threads.
 //!
 //! QUIC is real, but time is simulated: it passes only between turns of the runtime. So the same
 //! timers fire in every run, however slow the machine is.
@@ -62,6 +62,8 @@ impl Stepper {
     async fn step(&self) {
         for _ in 0..self.turns_per_step {
             tokio::task::yield_now().await;
+            #[cfg(all(target_os = "linux", target_env = "gnu"))]
+            virtual_os::poll_sockets();
         }
         std::thread::sleep(STEP);
     }

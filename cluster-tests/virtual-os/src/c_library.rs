@@ -324,3 +324,40 @@ unsafe extern "C" fn getsockname(
         code
     }
 }
+
+// --- waiting for real sockets ---
+
+/// Threads in `epoll_wait` block at this address, which no futex can have.
+const EPOLL_ADDRESS: usize = 1;
+
+/// Lets each thread in `epoll_wait` look for events. Those of this machine handle them at once.
+pub fn poll_sockets() {
+    if let Some(thread) = Thread::current() {
+        thread.wake(EPOLL_ADDRESS, usize::MAX);
+    }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn epoll_wait(
+    epoll: c_int,
+    events: *mut libc::epoll_event,
+    length: c_int,
+    timeout_ms: c_int,
+) -> c_int {
+    unsafe {
+        let real = glibc!(c"epoll_wait", fn(c_int, *mut libc::epoll_event, c_int, c_int) -> c_int);
+        let Some(thread) = Thread::current() else {
+            return real(epoll, events, length, timeout_ms);
+        };
+        let deadline = match u64::try_from(timeout_ms) {
+            Ok(ms) => Some(thread.machine.monotonic() + Duration::from_millis(ms)),
+            Err(_) => None,
+        };
+        loop {
+            let ready = real(epoll, events, length, 0);
+            if ready != 0 || timeout_ms == 0 || !thread.block(Some(EPOLL_ADDRESS), deadline) {
+                return ready;
+            }
+        }
+    }
+}

@@ -12,8 +12,9 @@
 //! dns         names and their addresses
 //! ```
 //!
-//! Computing takes no time. Sockets only show the route of a machine, and a thread must not wait for
-//! one. The crate is empty on other systems than Linux with glibc.
+//! Computing takes no time. Sockets only show the route of a machine. A thread that waits for real
+//! ones with epoll looks at them again only at [`poll_sockets`], or at its deadline.
+//! The crate is empty on other systems than Linux with glibc.
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 mod c_library;
@@ -24,6 +25,7 @@ mod scheduler;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use c_library::poll_sockets;
 pub use disk::DiskImage;
 pub use machine::Machine;
 pub use scheduler::{now, take_over};

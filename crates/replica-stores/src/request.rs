@@ -172,10 +172,8 @@ impl LogoutOnDrop<'_> {
 
 impl Drop for LogoutOnDrop<'_> {
     fn drop(&mut self) {
-        if let Some(logout) = self.pending_logout()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(logout);
+        if let Some(logout) = self.pending_logout() {
+            self.store.replica.spawn(logout);
         }
     }
 }

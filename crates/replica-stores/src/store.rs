@@ -135,6 +135,7 @@ impl ReplicaStore {
         expiry: OffsetDateTime,
         generate_id: impl FnOnce(IdPrefix) -> SessionId,
     ) -> Result<SessionId> {
+        self.replica.warn_without_drain();
         observe(|request| request.is_storing = true);
         // If the session that the request replaces had ended before, perhaps by a logout, only the
         // changes of this request outlive it.
@@ -308,6 +309,7 @@ impl ReplicaStore {
         &self,
         id: SessionId,
     ) -> Result<Option<(Data, OffsetDateTime)>> {
+        self.replica.warn_without_drain();
         observe(|request| request.has_looked_up = true);
         let session = self.replica.open(id.clone(), None).await?;
         let Some(expiry) = expiry_of(&session)? else {

@@ -30,6 +30,11 @@ pub enum StartError {
     #[cfg(feature = "local")]
     #[error(transparent)]
     Certificate(transport::issue::IssueError),
+    /// The system refuses the threads of the node, or the files that they need.
+    #[error(
+        "cannot start the threads of the node: {0}; raise the limits of threads and open files"
+    )]
+    Runtime(std::io::Error),
 }
 
 /// Why a session could not be opened.

@@ -25,6 +25,7 @@ mod persistence;
 mod read_mostly;
 mod refusals;
 mod replica;
+mod runtime;
 mod secrets;
 mod session;
 mod signal;

@@ -30,6 +30,7 @@ use crate::limits::{
 use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
 use crate::refusals::Refusals;
+use crate::runtime::{NodeRuntime, Spawner};
 use crate::session::namespace::{Applications, Namespace};
 use crate::session::repository::Repository;
 
@@ -73,6 +74,11 @@ pub(crate) struct Shared {
     pub(crate) tasks: Mutex<JoinSet<()>>,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<LogThread>,
+    /// True for an embedded node of a cluster, until the program calls `drain_on` or is warned.
+    pub(crate) lacks_drain: AtomicBool,
+    pub(crate) spawner: Spawner,
+    /// The last field, because the other fields close their connections on this runtime.
+    pub(crate) _runtime: Option<NodeRuntime>,
 }
 
 impl Replica {
@@ -88,6 +94,7 @@ impl Replica {
             config: shared.config.clone(),
             keys: shared.keys.clone(),
             application: shared.applications.get(namespace, cookie),
+            spawner: shared.spawner.clone(),
             _node: shared.clone(),
         };
         Self { shared, repository: Arc::new(repository) }
@@ -149,6 +156,7 @@ impl Replica {
     where
         S: Future<Output = ()> + Send + 'static,
     {
+        self.shared.lacks_drain.store(false, Ordering::Relaxed);
         let shared = self.shared.clone();
         let is_drained = shared.is_drained.clone();
         let drain = async move {
@@ -191,6 +199,11 @@ impl Replica {
     pub async fn stop(&self) -> Result<(), StopError> {
         self.shared.is_draining.store(true, Ordering::Relaxed);
         self.shared.driver.close();
+        // A blocked application would use up the time limits of the handover.
+        self.shared.spawner.run(Box::pin(self.clone().leave_and_close())).await
+    }
+
+    async fn leave_and_close(self) -> Result<(), StopError> {
         let left = self.leave().await;
         let flushed = self.flush().await;
         if let Err(error) = left.as_ref().and(flushed.as_ref())

@@ -25,6 +25,7 @@ use crate::operate;
 use crate::persistence::{Folder, LogSettings, OpenLog};
 use crate::read_mostly::ReadMostly;
 use crate::replica::{Replica, Shared};
+use crate::runtime::{NodeRuntime, Spawner, is_clock_paused};
 use crate::secrets::Secrets;
 use crate::session::namespace::Applications;
 use crate::status::risks::watch_risks;
@@ -33,6 +34,10 @@ impl Replica {
     /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
     /// them, and catches up. Requests wait until the node is a member, but only in its first 15 s.
     /// [`ready`](Self::ready) completes when it serves every session without help.
+    ///
+    /// The node runs on threads of its own, so a handler that blocks does not hold it up. The threads
+    /// log to the present `tracing` subscriber. In a test whose clock is paused, the node stays on
+    /// the runtime of the test.
     ///
     /// # Errors
     /// [`StartError`] prints one line per problem, with its remedy.
@@ -46,7 +51,11 @@ impl Replica {
             secrets.identity = config.identity()?;
         }
         let host = machine::find_own_host(&config).await;
-        Self::start_at(host, config, secrets, folder).await
+        let mut runtime = None;
+        if !config.is_sidecar() && !is_clock_paused() {
+            runtime = Some(NodeRuntime::start().await.map_err(StartError::Runtime)?);
+        }
+        Self::start_at(host, config, secrets, folder, runtime).await
     }
 
     #[cfg(feature = "local")]
@@ -60,10 +69,11 @@ impl Replica {
             let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());
             secrets.keys = keys.expect("there is a key");
         }
-        Self::start_at(None, config, secrets, folder).await
+        Self::start_at(None, config, secrets, folder, None).await
     }
 
-    /// `host` is advertised instead of the address of the socket.
+    /// `host` is advertised instead of the address of the socket. Without a `runtime`, the node runs
+    /// on the runtime of the caller.
     ///
     /// The future is boxed, so that the node is compiled once here, and not again in each program
     /// and each test that starts one.
@@ -72,8 +82,12 @@ impl Replica {
         config: Config,
         secrets: Secrets,
         folder: Option<Folder>,
+        runtime: Option<NodeRuntime>,
     ) -> Pin<Box<dyn Future<Output = Result<Self, StartError>> + Send + Sync>> {
-        Box::pin(Self::assemble(host, config, secrets, folder))
+        let spawner = runtime.as_ref().map(NodeRuntime::spawner).unwrap_or_default();
+        let node =
+            Box::pin(Self::assemble(host, config, secrets, folder, runtime, spawner.clone()));
+        Box::pin(async move { spawner.run(node).await })
     }
 
     async fn assemble(
@@ -81,6 +95,8 @@ impl Replica {
         config: Config,
         secrets: Secrets,
         folder: Option<Folder>,
+        runtime: Option<NodeRuntime>,
+        spawner: Spawner,
     ) -> Result<Self, StartError> {
         for warning in config.warnings() {
             tracing::warn!("{warning}");
@@ -152,6 +168,9 @@ impl Replica {
             cookie_warnings: Mutex::default(),
             tasks: Mutex::new(tasks),
             log,
+            lacks_drain: AtomicBool::new(runtime.is_some()),
+            spawner,
+            _runtime: runtime,
         };
         let shared = Arc::new(shared);
         shared.tasks.lock().spawn(fatal.on_panic(watch_risks(Arc::downgrade(&shared))));

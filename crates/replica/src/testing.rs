@@ -147,7 +147,7 @@ impl Browser {
 
 /// Starts a cluster of `N` nodes in this process, and waits until all of them are connected and
 /// ready. To crash a node, drop it and the routers that use it; to stop it cleanly, call
-/// [`Replica::stop`].
+/// [`Replica::stop`]. The nodes run on the runtime of the test, and follow its clock if it is paused.
 ///
 /// ```
 /// use axum::{Router, routing::{get, post}};

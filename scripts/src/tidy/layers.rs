@@ -17,8 +17,8 @@ const CRATES: [Layers; 2] = [
     ),
     (
         "crates/replica/src/",
-        "limits system signal fatal read_mostly refusals config error secrets persistence machine \
-         cluster session replica status operate start local testing web",
+        "limits system signal runtime fatal read_mostly refusals config error secrets persistence \
+         machine cluster session replica status operate start local testing web",
     ),
 ];
 

@@ -111,7 +111,8 @@ fn probes(replica: &Replica) -> Router {
 
 /// The routes without a password.
 fn example(replica: &Replica) -> Router {
-    let status = Router::new().route("/status.json", get(status)).route("/mem", get(mem));
+    let status =
+        Router::new().route("/status.json", get(status)).route("/mem", get(memory::mem_with_node));
     let sessions = contract::routes(replica).merge(shop::routes(replica));
     confine::to_plain_nodes(sessions, replica).merge(status.with_state(replica.clone()))
 }

@@ -7,9 +7,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::{Condvar, Mutex};
+use replica::Replica;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 #[global_allocator]
@@ -27,6 +30,17 @@ const WORKERS_TIMEOUT: Duration = Duration::from_millis(100);
 pub async fn mem() -> Result<String, StatusCode> {
     publish_statistics().await;
     allocated_bytes().map(|bytes| bytes.to_string()).ok_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+/// The same for a process whose node has workers of its own.
+pub(crate) async fn mem_with_node(State(replica): State<Replica>) -> Result<String, StatusCode> {
+    let (done, is_done) = oneshot::channel();
+    replica.spawn(async {
+        publish_statistics().await;
+        let _ = done.send(());
+    });
+    let _ = is_done.await;
+    mem().await
 }
 
 /// Makes each worker add its own statistics to those of the process. A task blocks its worker until

@@ -53,6 +53,7 @@ mod tls;
 
 pub use counters::{Counters, LaneCounters, Refusal};
 pub use endpoint::identify::{DialError, IdentifyError};
+pub use endpoint::socket::uses_system_sockets;
 pub use endpoint::{
     Endpoint, EndpointConfig, Events, PeerAddress, PeerStatus, RELOAD_INTERVAL_DEFAULT,
 };

@@ -176,10 +176,8 @@ impl PurgeOnDrop {
 
 impl Drop for PurgeOnDrop {
     fn drop(&mut self) {
-        if let Some(purge) = self.unfinished_purge()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(purge);
+        if let Some(purge) = self.unfinished_purge() {
+            self.store.replica.spawn(purge);
         }
     }
 }

@@ -254,10 +254,9 @@ struct SignOutOnDrop(Option<Handled>);
 
 impl Drop for SignOutOnDrop {
     fn drop(&mut self) {
-        if let Some(handled) = self.0.take()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(handled.request.clone().scope(async move {
+        if let Some(handled) = self.0.take() {
+            let replica = handled.store.replica.clone();
+            replica.spawn(handled.request.clone().scope(async move {
                 handled.keep_sign_out().await;
                 handled.finish_flush().await;
             }));

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::scripted::{Jar, Setup};
 use crate::sites::{LOGIN, sites, store};
 
-async fn start(name: &str, seeds: &[String], folder: &Path) -> Replica {
+pub(crate) async fn start(name: &str, seeds: &[String], folder: &Path) -> Replica {
     let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
     let toml = format!(
         "node = {{ name = '{name}', listen = '127.0.0.1:0' }}

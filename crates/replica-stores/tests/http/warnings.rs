@@ -150,3 +150,18 @@ async fn a_late_response_to_a_malformed_cookie_keeps_the_new_session() {
         assert_eq!(jar.ok(&site, read).await, value);
     }
 }
+
+#[tokio::test]
+async fn a_server_that_will_not_drain_its_node_is_reported_once() {
+    for has_drain in [false, true] {
+        let folder = tempfile::tempdir().unwrap();
+        let node = crate::restores::start("n1", &[], folder.path()).await;
+        let log = Log::default();
+        let _capture = log.capture();
+        let _drain = has_drain.then(|| node.drain_on(std::future::pending()));
+        for site in sites(&store(&node), &Setup::new(None)).await {
+            Jar::after(&site, LOGIN).await;
+        }
+        assert_eq!(log.count("does not drain its node"), usize::from(!has_drain));
+    }
+}

@@ -31,4 +31,13 @@ impl Config {
     pub const fn program(&self) -> Program {
         self.program
     }
+
+    /// True for a `replica-node` that has a Redis port or no visitors. No handler blocks its threads.
+    pub(crate) fn is_sidecar(&self) -> bool {
+        match self.program {
+            Program::Application => false,
+            Program::PlainNode | Program::OtherNode => self.resp().listen.is_some(),
+            Program::NodeWithoutVisitors => true,
+        }
+    }
 }

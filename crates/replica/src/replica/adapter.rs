@@ -1,6 +1,7 @@
 //! Sessions for adapters to other session libraries.
 
 use std::cell::Cell;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use session::{IdPrefix, Population, SessionId};
@@ -34,6 +35,26 @@ impl Replica {
     ) -> Result<Session> {
         let user = user.map(|user| self.repository.user_name(user)).transpose()?;
         Ok(Session::for_adapter(&self.repository, user, lifetime, generate))
+    }
+
+    /// Starts a task that must not wait for the workers of the application. It must not block.
+    #[doc(hidden)]
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.shared.spawner.spawn(task);
+    }
+
+    /// Call it when a request of a visitor arrives. Warns once if the server will not drain the node.
+    #[doc(hidden)]
+    pub fn warn_without_drain(&self) {
+        let lacks_drain = &self.shared.lacks_drain;
+        // The load comes first, because all requests share this cache line.
+        if lacks_drain.load(Ordering::Relaxed) && lacks_drain.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                "this server does not drain its node, so a rolling restart can sign all users out: \
+                 serve with Replica::serve; or add Replica::health_routes, let your server's \
+                 shutdown wait for Replica::drain_on, and then call Replica::stop"
+            );
+        }
     }
 
     /// True if a session that no node has may yet return, because a log is missing after a stop of

@@ -116,7 +116,7 @@ impl Session {
         // If the caller is dropped, for example by a timeout, a sign-in must not leave two
         // sessions, or a client without its new id.
         let locked = LockedSession::new(self, permit);
-        FinishOnDrop::new(async move {
+        FinishOnDrop::new(&self.repository().spawner, async move {
             let session = &locked.0;
             session.rebase_before_renewal().await?;
             let step = session.working().plan.step.clone();

@@ -17,12 +17,14 @@ use crate::config::Config;
 use crate::error::{CommitError, OpenError};
 use crate::limits::LOST_MAX;
 use crate::read_mostly::ReadMostly;
+use crate::runtime::Spawner;
 use crate::session::failure::Failure;
 use crate::session::namespace::Application;
 
 /// All that a session needs of its node.
 pub(crate) struct Repository {
     pub(crate) driver: Arc<Driver>,
+    pub(crate) spawner: Spawner,
     pub(crate) config: Arc<Config>,
     /// They sign version tokens and CSRF tokens.
     pub(crate) keys: Arc<ReadMostly<TokenKeys>>,

@@ -178,12 +178,11 @@ impl Session {
         if !working.done.is_answered || (working.found.exists() && working.found.id().is_none()) {
             return;
         }
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let signs_out = working.plan.step.signs_out();
         let others_of = working.plan.end_others_of.clone();
         drop(working);
         let session = self.clone();
-        runtime.spawn(async move {
+        self.repository().spawner.spawn(async move {
             let ended = match others_of {
                 _ if signs_out => session.commit(Scope::Endings).await.map(drop),
                 Some(user) => session.end_others(&user).await.map(drop),

@@ -9,7 +9,6 @@ use axum::extract::Request;
 use axum::http::HeaderName;
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
-use tracing::Instrument as _;
 
 use super::cookies::CookieWriter;
 use super::error::FailedRequest;
@@ -243,21 +242,17 @@ where
             });
         }
         request.extensions_mut().insert(request_session.clone());
+        self.settings.replica.warn_without_drain();
+        // Only the commit runs in this span. For the handler, the application's span stays current.
         let span = tracing::debug_span!("request", status = tracing::field::Empty);
-        let handled = span.in_scope(|| self.inner.call(request));
-        let request_span = span.clone();
-        let answer = async move {
+        let handled = self.inner.call(request);
+        Box::pin(async move {
             let guard = SignOutOnDrop(request_session);
             let request_session = &guard.0;
             let response = request_session.keep_alive_during(pin!(handled)).await?.into_response();
-            let response = request_session.finish(response).await;
-            request_span.record("status", response.status().as_u16());
-            Ok::<_, S::Error>(response)
-        };
-        if span.is_disabled() {
-            // Wrapping the future would copy it.
-            return Box::pin(answer);
-        }
-        Box::pin(answer.instrument(span))
+            let response = request_session.finish(response, &span).await;
+            span.record("status", response.status().as_u16());
+            Ok(response)
+        })
     }
 }

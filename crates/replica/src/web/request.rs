@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use protocol::{AckReport, UnavailableReason};
 use smallvec::SmallVec;
 use tokio::sync::OnceCell;
+use tracing::{Instrument as _, Span};
 
 use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
@@ -157,7 +158,7 @@ impl RequestSession {
 
     /// Carries out what the status allows of the plan, and adds cookies to the response. An error
     /// replaces the response.
-    pub(super) async fn finish(&self, mut response: Response) -> Response {
+    pub(super) async fn finish(&self, mut response: Response, span: &Span) -> Response {
         // A streamed body or a task has kept the request, and may ask for the session when the
         // headers have left.
         if Arc::strong_count(&self.0) > 1 && !self.0.opened.initialized() {
@@ -169,7 +170,8 @@ impl RequestSession {
             return self.end_event_stream(self.render(response));
         };
         let outcome = outcome_of(self.status_of(&response));
-        let mut reply = opened.finish(outcome, || self.is_for_page()).await;
+        let mut reply =
+            opened.finish(outcome, || self.is_for_page()).instrument(span.clone()).await;
         if let Some(error) = reply.error.take() {
             response = Error::from(error).into_response();
         } else if reply.has_signed_in && self.0.grpc.is_some() {
@@ -194,7 +196,7 @@ impl RequestSession {
             let prolong =
                 ClientSession::prolong(settings.replica.repository.clone(), self.client());
             // If another node has the session, a new task waits for it.
-            FinishOnDrop::new(prolong).now_or_never();
+            FinishOnDrop::new(&settings.replica.shared.spawner, prolong).now_or_never();
         }
     }
 
@@ -350,7 +352,7 @@ impl Drop for SignOutOnDrop {
                 }
             };
             // The first poll passes the end to this node, before the client's next request.
-            FinishOnDrop::new(commit).now_or_never();
+            FinishOnDrop::new(&self.0.0.settings.replica.shared.spawner, commit).now_or_never();
         }
     }
 }

@@ -300,6 +300,8 @@ async fn start_and_freeze(config: Config, resumed: mpsc::Receiver<()>) -> Replic
     std::thread::spawn(move || {
         // The condition below is checked after each task.
         let runtime = Builder::new_current_thread().event_interval(1).enable_all().build().unwrap();
+        // Only a sidecar runs on the runtime of its caller.
+        let config = config.for_program(replica::config::Program::NodeWithoutVisitors);
         let node = runtime.block_on(Replica::start(config)).unwrap();
         runtime.block_on(async {
             while node.status().generation == 0 {

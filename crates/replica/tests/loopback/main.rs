@@ -4,6 +4,7 @@
 
 mod active_users;
 mod agreed;
+mod busy_application;
 mod caching;
 mod cluster;
 mod cookie_settings;

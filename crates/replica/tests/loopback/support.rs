@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 /// Far longer than any step of these tests takes.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
-/// The nodes share a thread with the test, and run in this pause. A `tokio::time::interval` would
+/// Local nodes share a thread with the test, and run in this pause. A `tokio::time::interval` would
 /// make no pause once a condition takes longer than its period.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 

@@ -5,7 +5,7 @@ pub(crate) mod handshakes;
 pub(crate) mod identify;
 mod own_handshakes;
 mod peers;
-mod socket;
+pub(crate) mod socket;
 
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

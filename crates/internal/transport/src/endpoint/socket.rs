@@ -20,6 +20,15 @@ use crate::limits::{
     DATAGRAMS_AT_ONCE_MAX, RECEIVE_BUFFERS_MAX, RECEIVED_AT_ONCE_MAX, SOCKET_BUFFER_BYTES,
 };
 
+/// False on a simulated network, where the runtime of an endpoint must not wait for I/O.
+pub fn uses_system_sockets() -> bool {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::NETWORK.get().is_some() {
+        return false;
+    }
+    true
+}
+
 /// Binds the socket and requests large buffers. Logs once if the system grants less.
 pub(crate) fn bind(address: SocketAddr) -> Result<Arc<dyn AsyncUdpSocket>, StartError> {
     #[cfg(feature = "simulation")]

@@ -31,11 +31,13 @@ impl Driver {
     ) -> (Option<SessionHeader>, CommitOutcome) {
         let until = Instant::now() + Duration::from_millis(2 * SKEW_MS_MAX);
         loop {
+            // A blocked application may see the outcome of an early attempt only after `until`.
+            let is_last = Instant::now() >= until;
             let (header, outcome) =
                 self.create_once(key, creation, &edits, level, COMMIT_TIMEOUT).await;
             // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
             // this one. The next session begins later. Rule sign-out-everywhere (D8).
-            if outcome != CommitOutcome::Gone || Instant::now() >= until {
+            if outcome != CommitOutcome::Gone || is_last {
                 return (header, outcome);
             }
             tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;
