@@ -163,6 +163,11 @@ impl Network {
         self.state.lock().hosts.remove(&address);
     }
 
+    /// The datagrams that the links have carried.
+    pub(crate) fn datagrams(&self) -> u64 {
+        self.state.lock().datagrams
+    }
+
     /// All that was sent, with headers.
     pub(crate) fn bytes(&self) -> u64 {
         self.state.lock().bytes

@@ -2,9 +2,11 @@
 
 mod both_sides;
 mod brief_cuts;
+mod busy_application;
 mod capacity;
 mod clocks;
 mod crashes;
+mod datagrams;
 mod devices;
 mod disks;
 mod everybody;
@@ -96,6 +98,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "cut-then-tunnel", run: brief_cuts::cut_then_tunnel },
     Scenario { name: "stop-in-tunnel", run: brief_cuts::stop_in_tunnel },
     Scenario { name: "round-trips", run: round_trips::of_each_request },
+    Scenario { name: "datagrams", run: datagrams::of_each_request },
+    Scenario { name: "blocked-worker", run: busy_application::blocked_worker },
     Scenario { name: "overtaken-login", run: round_trips::overtaken_login },
     Scenario { name: "killed-owner", run: round_trips::to_a_killed_owner },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
