@@ -11,7 +11,7 @@ use processes::client::Client;
 use processes::cluster::{Nodes as _, Setup};
 use processes::node_program::NodeProgram;
 use processes::process::Process;
-use processes::scenario::{Balancing, start_haproxy};
+use processes::scenario::{Balancing, ROUTE_COOKIE, start_haproxy};
 use serde::Serialize;
 use serde_json::json;
 
@@ -157,7 +157,7 @@ impl Site {
             Service::Routed | Service::Sticky => {
                 let mut variables = vec![("REPLICA__REPLICATION__MODE", "primary-backup")];
                 if service == Service::Routed {
-                    variables.push(("REPLICA__SESSION__COOKIE__ROUTE_NAME", "route"));
+                    variables.push(("REPLICA__SESSION__COOKIE__ROUTE_NAME", ROUTE_COOKIE));
                 }
                 let setup = Setup { variables: &variables, ..setup };
                 Servers::start_cluster(&NodeProgram::this()?, NODES, setup)?

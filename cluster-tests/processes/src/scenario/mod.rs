@@ -42,7 +42,7 @@ pub(crate) use load_test::{LoadTest, Role};
 pub(crate) use mode_change::change_mode;
 pub(crate) use process_faults::restart_each;
 pub(crate) use recipes::recipe;
-pub use recipes::{Balancing, start_haproxy};
+pub use recipes::{Balancing, ROUTE_COOKIE, start_haproxy};
 pub use report::{ScenarioReport, print_table};
 pub use status_line::StatusLine;
 pub use upgrade::upgrade_from;
@@ -190,9 +190,13 @@ impl Scenario {
             Self::Hostile => hostile::all_attacks(run),
             Self::Nginx => {
                 recipes::check_event_stream()?;
+                recipes::check_forwarding(&recipes::NGINX)?;
                 recipes::rolling_restarts(run, &recipes::NGINX)
             }
-            Self::Haproxy => recipes::rolling_restarts(run, &recipes::HAPROXY),
+            Self::Haproxy => {
+                recipes::check_forwarding(&recipes::HAPROXY)?;
+                recipes::rolling_restarts(run, &recipes::HAPROXY)
+            }
             Self::Kubernetes => recipes::kubernetes(run),
             Self::Helm => recipes::helm(run),
             Self::Dashboard => recipes::dashboard(run),

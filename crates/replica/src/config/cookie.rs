@@ -108,7 +108,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
 fn read_route_name(checker: &mut Checker<'_>, section: &CookieSection) -> Option<String> {
     checker.parse("session.cookie.route_name", |name| {
         if section.has_cookie(name) {
-            return Err(Fault::must_be("a name that no other cookie has, such as \"route\""));
+            return Err(Fault::must_be("a name of its own, such as \"replica_route\""));
         }
         cookie_name(name)
     })

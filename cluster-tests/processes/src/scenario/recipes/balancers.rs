@@ -19,7 +19,10 @@ use crate::scenario::load_test::start_founders;
 use crate::scenario::{ScenarioReport, ScenarioRun};
 use crate::wait::{run_for, wait_until};
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
+
+/// The `session.cookie.route_name` that the recipes expect.
+pub const ROUTE_COOKIE: &str = "replica_route";
 
 /// For this time, a restarted node listens, and its seed does not resolve.
 const SLOW_START: Duration = Duration::from_secs(4);
@@ -27,6 +30,12 @@ const SLOW_START: Duration = Duration::from_secs(4);
 /// A balancer and its recipe.
 pub(in crate::scenario) struct Program {
     file: &'static str,
+    /// The recipe that follows the route cookie.
+    routed_file: &'static str,
+    /// The word after the address of a server that takes it out.
+    pub(super) taken_out: &'static str,
+    /// How many servers may receive the same request.
+    pub(super) deliveries_max: usize,
     /// The line with its port, and the word before the address there.
     listen: (&'static str, &'static str),
     /// The starts of the lines that make it sticky, which are comments.
@@ -41,6 +50,10 @@ pub(in crate::scenario) struct Program {
 
 pub(in crate::scenario) const NGINX: Program = Program {
     file: "nginx.conf",
+    routed_file: "nginx-routed.conf",
+    taken_out: "down",
+    // It counts a refused connection and a broken one alike, and must try again after the first.
+    deliveries_max: 2,
     listen: ("listen 80", "listen"),
     sticky: &["ip_hash"],
     safety_net: None,
@@ -51,6 +64,9 @@ pub(in crate::scenario) const NGINX: Program = Program {
 
 pub(in crate::scenario) const HAPROXY: Program = Program {
     file: "haproxy.cfg",
+    routed_file: "haproxy.cfg",
+    taken_out: "disabled",
+    deliveries_max: 1,
     listen: ("bind :80", "bind"),
     sticky: &["cookie ", "dynamic-cookie-key "],
     safety_net: Some("option redispatch 1"),
@@ -63,7 +79,7 @@ pub(in crate::scenario) const HAPROXY: Program = Program {
 pub enum Balancing {
     RoundRobin,
     Sticky,
-    /// The recipe as it is: by the cookie `route`, and round robin without one.
+    /// By the route cookie, and round robin without one.
     Routed,
 }
 
@@ -107,7 +123,7 @@ fn rolling_restart(
         front.set(node, listen);
         if balancing == Balancing::Routed {
             let name = ("REPLICA__NODE__NAME", node_name(node % NODES));
-            let route = ("REPLICA__SESSION__COOKIE__ROUTE_NAME", "route".to_owned());
+            let route = ("REPLICA__SESSION__COOKIE__ROUTE_NAME", ROUTE_COOKIE.to_owned());
             cluster.set_variables(node, [name, route]);
         }
     }
@@ -178,7 +194,12 @@ pub fn start_haproxy(
 }
 
 impl Program {
-    fn start(&self, configuration: &str, listen: SocketAddr, folder: &Path) -> Result<Process> {
+    pub(super) fn start(
+        &self,
+        configuration: &str,
+        listen: SocketAddr,
+        folder: &Path,
+    ) -> Result<Process> {
         let file = folder.join(self.file);
         std::fs::write(&file, configuration)?;
         let balancer = Process::start(&mut (self.command)(&file, folder)?)
@@ -209,9 +230,10 @@ impl Program {
                 edits.extend(self.sticky.iter().map(|&line| (format!("#{line}"), line.to_owned())));
             }
         }
-        let mut text = std::fs::read_to_string(recipe(self.file))?;
+        let file = if balancing == Balancing::Routed { self.routed_file } else { self.file };
+        let mut text = std::fs::read_to_string(recipe(file))?;
         for (old, new) in edits {
-            ensure!(text.contains(&old), "{} lacks {old:?}", self.file);
+            ensure!(text.contains(&old), "{file} lacks {old:?}");
             text = text.replace(&old, &new);
         }
         Ok(text)

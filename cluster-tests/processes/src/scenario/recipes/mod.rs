@@ -5,6 +5,7 @@ mod behind;
 mod control_plane;
 mod dashboard;
 mod event_stream;
+mod forwarding;
 mod helm;
 mod kubelet;
 mod kubernetes;
@@ -14,10 +15,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-pub use balancers::{Balancing, start_haproxy};
+pub use balancers::{Balancing, ROUTE_COOKIE, start_haproxy};
 pub(super) use balancers::{HAPROXY, NGINX, rolling_restarts};
 pub(super) use dashboard::dashboard;
 pub(super) use event_stream::check_event_stream;
+pub(super) use forwarding::check_forwarding;
 pub(super) use helm::helm;
 pub(super) use kubernetes::kubernetes;
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::ROUTE_COOKIE;
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _};
 use crate::wait::{TIMEOUT, run_for};
@@ -36,7 +37,7 @@ impl Visitors {
     pub(super) fn check_with_crash(mut self, cluster: &mut Cluster) -> Result<()> {
         self.wait_until_routed(cluster).context("after the rolling restart")?;
         for client in &mut self.clients {
-            client.jar.apply("route=unknown");
+            client.jar.apply(&format!("{ROUTE_COOKIE}=unknown"));
         }
         self.wait_until_routed(cluster).context("after an unknown route")?;
         cluster.kill(cluster.running()[0])?;
