@@ -25,6 +25,7 @@ mod model;
 mod namespaces;
 mod nodes;
 mod persistence;
+mod plain_hyper;
 mod refused_cookies;
 mod remember;
 mod replaced_ids;
