@@ -58,7 +58,7 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     settings.output.write("growth", &results)
 }
 
-const HEAD: &str = "| copies | members | sessions of a node | most | a write, sticky | any node \
+const HEAD: &str = "| copies | members | sessions of a node | most | a write, routed | any node \
                     | heartbeats/s | comparisons/s | failed requests |\n\
                     |---|---|---|---|---|---|---|---|---|\n";
 
