@@ -1,6 +1,7 @@
 //! Runs the races against this project and against other stores, and prints a table in Markdown.
 //! Starts `redis-server` itself.
 
+#[allow(clippy::unwrap_used, reason = "the file belongs to a test")]
 #[path = "../../../../crates/replica-stores/tests/conformance/apps.rs"]
 mod apps;
 
