@@ -127,7 +127,7 @@ image=${image:-replica-node:$version}
 files=("replica-tomcat-$version"{.jar,-tomcat9.jar,.pom})
 scripts/packaging/tomcat.sh "$work/${files[0]}"
 scripts/packaging/tomcat.sh "$work/${files[1]}" "${TOMCAT9_HOME:-/usr/share/java/tomcat9}"
-sed "s/@VERSION@/$version/" scripts/packaging/replica-tomcat.pom >"$work/${files[2]}"
+cp crates/tomcat/pom.xml "$work/${files[2]}"
 for processor in "${processors[@]}"; do
     build_files "$processor"
 done
