@@ -3,9 +3,11 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import jakarta.servlet.http.HttpSession;
 import java.io.IOException;
+import java.io.Serializable;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.sql.Timestamp;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
@@ -40,6 +42,18 @@ public final class SessionService extends HttpServlet {
     private static final List<String> PARTS = List.of("0 1 2 3 4 5 6 7 8 9".split(" "));
     private static final int LINES_PER_PART = 50;
     private static final int LINE_BYTES = 100;
+
+    /** Half of its bytes are in the list, and half in the array. */
+    private static final class Bean implements Serializable {
+        private static final long serialVersionUID = 1L;
+        final List<String> lines;
+        final Timestamp changed = new Timestamp(System.currentTimeMillis());
+        final byte[] picture = new byte[LINES_PER_PART / 2 * LINE_BYTES];
+
+        Bean(List<String> lines) {
+            this.lines = List.of(lines.subList(0, LINES_PER_PART / 2).toArray(new String[0]));
+        }
+    }
 
     public static void main(String[] arguments) throws Exception {
         // Loggers are garbage collected, and lose their level, unless a reference is kept.
@@ -165,8 +179,9 @@ public final class SessionService extends HttpServlet {
         switch (path) {
             case "/strings":
             case "/lists":
+            case "/beans":
                 for (String name : PARTS) {
-                    session.setAttribute(name, newPart(path.equals("/lists")));
+                    session.setAttribute(name, newPart(path));
                 }
                 answer(response, 200, "ok");
                 break;
@@ -197,23 +212,29 @@ public final class SessionService extends HttpServlet {
 
     /** Reads all parts. A request that writes also replaces one part. */
     private static void useParts(HttpSession session, boolean writes) {
-        boolean hasLists = false;
+        String kind = "/strings";
         for (String name : PARTS) {
-            hasLists |= session.getAttribute(name) instanceof List;
+            Object part = session.getAttribute(name);
+            if (!(part instanceof String)) {
+                kind = part instanceof Bean ? "/beans" : "/lists";
+            }
         }
         if (writes) {
             String name = PARTS.get(ThreadLocalRandom.current().nextInt(PARTS.size()));
-            session.setAttribute(name, newPart(hasLists));
+            session.setAttribute(name, newPart(kind));
         }
     }
 
-    private static Object newPart(boolean isList) {
+    private static Object newPart(String kind) {
         List<String> lines = new ArrayList<>();
         for (int line = 0; line < LINES_PER_PART; line++) {
             String number = Integer.toString(ThreadLocalRandom.current().nextInt());
             lines.add(number + "x".repeat(LINE_BYTES - number.length()));
         }
-        return isList ? lines : String.join("", lines);
+        if (kind.equals("/beans")) {
+            return new Bean(lines);
+        }
+        return kind.equals("/lists") ? lines : String.join("", lines);
     }
 
     private static void answer(HttpServletResponse response, int status, String text)

@@ -26,6 +26,8 @@ pub(super) enum LoadName {
     Pages,
     /// The same with lists, which can change in place
     ListPages,
+    /// The same with beans that hold a `List.of`, a `Timestamp` and a `byte[]`
+    BeanPages,
     /// No request writes
     Reads,
     /// Logins without a cookie
@@ -52,7 +54,7 @@ impl LoadName {
             Self::FewWrites => {
                 !kind.is_tomcat() || matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
-            Self::Pages | Self::ListPages => {
+            Self::Pages | Self::ListPages | Self::BeanPages => {
                 matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
             Self::Large | Self::Reads | Self::ReplacingLogins => !kind.is_tomcat(),
@@ -66,12 +68,13 @@ impl LoadName {
 }
 
 /// The loads that are compared by their requests per processor second, and their titles.
-const COMPARED: [(LoadName, &str); 9] = [
+const COMPARED: [(LoadName, &str); 10] = [
     (LoadName::HalfWrites, "half writes"),
     (LoadName::FewWrites, "one write in ten"),
     (LoadName::Large, "one write in ten, 4 kB sessions"),
     (LoadName::Pages, "sticky pages, 50 kB of strings"),
     (LoadName::ListPages, "sticky pages, 50 kB of lists"),
+    (LoadName::BeanPages, "sticky pages, 50 kB of beans"),
     (LoadName::Reads, "reads only"),
     (LoadName::Logins, "logins"),
     (LoadName::ReplacingLogins, "logins that replace a session"),

@@ -353,6 +353,7 @@ fn measure(
         LoadName::Large => run(servers, Load { mix: Mix::FewWritesLarge, ..load })?,
         LoadName::Pages => run(servers, Load { mix: Mix::FewWritesAfter("/strings"), ..sticky })?,
         LoadName::ListPages => run(servers, Load { mix: Mix::FewWritesAfter("/lists"), ..sticky })?,
+        LoadName::BeanPages => run(servers, Load { mix: Mix::FewWritesAfter("/beans"), ..sticky })?,
         LoadName::Reads => run(servers, Load { mix: Mix::OnlyReads, ..load })?,
         LoadName::Logins => load::log_in(servers, logins, u64::MAX)?,
         LoadName::ReplacingLogins => load::replace_sessions(servers, logins)?,

@@ -122,6 +122,7 @@ fn rounds_json(contender: &Contender) -> Value {
             "large": load(LoadName::Large),
             "pages": load(LoadName::Pages),
             "list_pages": load(LoadName::ListPages),
+            "bean_pages": load(LoadName::BeanPages),
             "reads": load(LoadName::Reads),
             "distant": load(LoadName::Distant),
         });
