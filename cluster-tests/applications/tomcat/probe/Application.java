@@ -46,6 +46,13 @@ final class Application extends HttpServlet implements HttpSessionListener, Http
     final Semaphore held = new Semaphore(0);
     final Semaphore released = new Semaphore(0);
 
+    /** What the step `page:NAME` runs. */
+    final Map<String, Page> pages = new ConcurrentHashMap<>();
+
+    interface Page {
+        void show(HttpSession session, Steps steps) throws Exception;
+    }
+
     /** Whether each new session gets a first attribute from a listener. */
     volatile boolean greetsSessions;
 

@@ -44,7 +44,11 @@ final class Browser {
     }
 
     Future<String> runInBackground(int side, String steps) {
-        FutureTask<String> task = new FutureTask<>(() -> run(side, steps));
+        return getInBackground(side, "run?" + steps.replace(' ', '&'));
+    }
+
+    Future<String> getInBackground(int side, String page) {
+        FutureTask<String> task = new FutureTask<>(() -> get(side, page));
         new Thread(task).start();
         return task;
     }

@@ -8,6 +8,7 @@ import java.io.ObjectOutputStream;
 import java.io.ObjectStreamField;
 import java.io.Serializable;
 import java.lang.management.ManagementFactory;
+import java.sql.Timestamp;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -17,6 +18,7 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Vector;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -152,6 +154,11 @@ final class ChangesInPlace {
         add("array", () -> new String[] {"a"}, array -> array[0] += "a");
         add("bytes", () -> new byte[1], bytes -> bytes[0]++);
         add("date", () -> new Date(0), date -> date.setTime(date.getTime() + 1_000));
+        add("timestamp", () -> new Timestamp(0), time -> time.setNanos(time.getNanos() + 1));
+        add("fixed-list", () -> List.of(new Item()), list -> list.get(0).count++);
+        add("vector", Vector<String>::new, vector -> vector.add("a"));
+        add("nested-locks", () -> Collections.synchronizedList(List.of(new Vector<String>())),
+                list -> list.get(0).add("a"));
         add("atomic", AtomicInteger::new, AtomicInteger::incrementAndGet);
         add("subclass", Page::new, page -> page.number++);
         add("writeObject", Written::new, hidden -> hidden.count++);

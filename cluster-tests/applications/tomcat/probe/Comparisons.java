@@ -1,5 +1,6 @@
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.Iterator;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
@@ -12,7 +13,7 @@ import org.apache.catalina.valves.rewrite.RewriteValve;
 
 /** The same requests for DeltaManager and for our manager. docs/use/tomcat.md lists the differences. */
 final class Comparisons {
-    private interface Story {
+    interface Story {
         Object tell(Pair pair) throws Exception;
     }
 
@@ -22,7 +23,7 @@ final class Comparisons {
     private static final int POLLS = 50;
 
     /** A running request may miss the changes of another Tomcat for 200 ms. */
-    private static final long SLOW_REQUEST_MS = 250;
+    static final long SLOW_REQUEST_MS = 250;
 
     /** Each entry is one request. Together they use the whole of HttpSession. */
     private static final List<String> TOUR = List.of("create state", "state names",
@@ -53,6 +54,7 @@ final class Comparisons {
         both("a new id and a logout elsewhere let the user sign in again", "locked admitted",
                 Comparisons::admissionAfterLogout);
         both("a login does not open another Service", "form nobody ada", Comparisons::twoServices);
+        both("parallel requests of a guest get the login form", 0, Comparisons::parallelForms);
         both("a list that a worker changes fails no poll", "[job] [job]", Comparisons::worker);
         both("a real worker thread fails no poll", 0, Comparisons::failedPolls);
         both("an old version stays while it has a session", "ada true false", Comparisons::oldVersion);
@@ -87,6 +89,8 @@ final class Comparisons {
         differ("a write under a replaced id is dropped", "late", "ada", Comparisons::lateWrite);
         differ("a value that stays removes the older one", "old", "null", Comparisons::olderValue);
         Probe.check("a failover keeps parallel requests and other applications", this::parallelFailover);
+        Probe.check("the login form that loses a race leaves the cookie alone", this::lostForm);
+        Probe.check("applicationName keeps applications with one path apart", this::applicationNames);
         Probe.check("listeners can be told once", this::listenersOnce);
         Probe.check("the log names each value that stays", this::warnings);
     }
@@ -95,7 +99,7 @@ final class Comparisons {
         Probe.check(name, () -> Probe.expect(story.tell(delta), story.tell(ours)));
     }
 
-    private void both(String name, Object expected, Story story) {
+    void both(String name, Object expected, Story story) {
         differ(name, expected, expected, story);
     }
 
@@ -249,6 +253,49 @@ final class Comparisons {
         Browser browser = site.browser().signIn(B, B);
         return pair.inSecondService(A, site, second -> browser.copyFor(second).get(A, "account") + " "
                 + browser.copyFor(second).run(A, "invalidate") + " " + browser.get(A, "account"));
+    }
+
+    private static Object parallelForms(Pair pair) throws Exception {
+        Site site = pair.deploy();
+        int failed = 0;
+        for (int guest = 0; guest < POLLS; guest++) {
+            Browser browser = site.browser();
+            browser.run(A, "create");
+            Future<String> first = browser.copyFor(site).getInBackground(A, "account");
+            if (!(browser.get(B, "account") + " " + first.get()).equals("form form")) {
+                failed++;
+            }
+        }
+        return failed;
+    }
+
+    private void lostForm() throws Exception {
+        Relay relay = new Relay(ours.nodes.get(A));
+        relay.mode = Relay.Mode.GATE_AT_WRITES;
+        Site site = ours.deployWithRelayAt(A, relay);
+        Browser winner = site.browser();
+        winner.run(A, "create set:cart:full");
+        String oldId = winner.id();
+        Browser loser = winner.copyFor(site);
+        relay.gate.acquire();
+        Future<String> form = loser.getInBackground(A, "account");
+        Probe.await("A has found the session", relay.gate::hasQueuedThreads);
+        Probe.expect("form", winner.get(B, "account"));
+        relay.gate.release();
+        Probe.expect("form " + oldId, form.get() + " " + loser.id());
+        winner.get(A, "j_security_check?j_username=ada&j_password=secret");
+        Probe.expect("ada full", winner.get(A, "account") + " " + winner.run(B, "get:cart"));
+        Probe.expect("nobody", loser.run(A, "names"));
+    }
+
+    private void applicationNames() throws Exception {
+        for (String other : List.of("shop", "office", "")) {
+            Iterator<String> names = List.of("shop", other).iterator();
+            Site site = ours.deploy(Pair.newPath(),
+                    context -> Pair.configure(context, "applicationName", names.next()));
+            Browser browser = site.browser().signIn(A, A);
+            Probe.expect(other.equals("shop") ? "ada" : "form", browser.get(B, "account"));
+        }
     }
 
     private static Object worker(Pair pair) throws Exception {

@@ -243,6 +243,8 @@ final class Outages {
                 return session.getAttribute("user");
             }
         }));
+        finder.setContextClassLoader(site.contexts.get(A).getLoader().getClassLoader());
+        reader.setContextClassLoader(finder.getContextClassLoader());
         // This manager does not use the relay.
         Context direct = pair.newContext(B, site.path);
         pair.tomcats.get(B).getHost().removeChild(site.contexts.get(B));

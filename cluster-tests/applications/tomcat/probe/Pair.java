@@ -131,6 +131,12 @@ final class Pair {
         return deploy(newPath(), context -> {});
     }
 
+    Site deployWithRelayAt(int side, Relay relay) throws IOException {
+        List<String> addresses = new ArrayList<>(nodes);
+        addresses.set(side, relay.address());
+        return deploy(newPath(), context -> configure(context, "node", addresses.remove(0)));
+    }
+
     /** Deploys {@link Application} on both Tomcats. */
     Site deploy(String path, Consumer<Context> customise) throws IOException {
         List<Context> contexts = new ArrayList<>();

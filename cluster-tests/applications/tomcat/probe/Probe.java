@@ -4,6 +4,7 @@ import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.logging.Level;
 import java.util.logging.Logger;
+import java.util.regex.Pattern;
 import org.apache.catalina.util.ServerInfo;
 import org.apache.tomcat.util.modeler.Registry;
 
@@ -11,8 +12,8 @@ import org.apache.tomcat.util.modeler.Registry;
  * Sends the same requests to two Tomcats with DeltaManager and to two with our manager, and then
  * checks what only our manager promises. All Tomcats are embedded in this process.
  *
- * <p>Arguments: a folder for files, our jar, the jar of release 0.3.0 or "-", and the Redis ports
- * of two nodes. The property `only` selects the checks whose names contain it.
+ * <p>Arguments: a folder for files, our jar, the Redis ports of two nodes, and any jars of earlier
+ * releases. The property `only` is a regular expression that selects checks by their names.
  */
 public final class Probe {
     interface Check {
@@ -27,6 +28,9 @@ public final class Probe {
 
     private static final List<String> FAILED = new ArrayList<>();
     private static int checks;
+
+    /** After their check, these must not keep the nodes busy with a search in each second. */
+    static final List<Site> SITES = new ArrayList<>();
 
     public static void main(String[] arguments) {
         try {
@@ -45,21 +49,25 @@ public final class Probe {
         Registry.disableRegistry();
         Path folder = Path.of(arguments[0]);
         ClassLoader jar = Pair.load(arguments[1]);
-        List<String> nodes = List.of(arguments[3], arguments[4]);
+        List<String> nodes = List.of(arguments[2], arguments[3]);
         Pair delta = Pair.withDeltaManager(folder);
         Pair ours = Pair.withJars(folder, nodes, jar, jar);
         new Comparisons(delta, ours).run();
         new Outages(ours).run();
         new Costs(ours).run();
         new ChangesInPlace(ours).run();
+        new Locks(delta, ours).run();
+        new Readers(delta, ours).run();
+        new ManagerApplication(delta, ours).run();
         new Switches(delta, ours).run();
-        if (!arguments[2].equals("-")) {
-            new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[2]), jar)).run();
+        for (String old : List.of(arguments).subList(4, arguments.length)) {
+            String name = Path.of(old).getFileName().toString();
+            new Upgrades(name, Pair.withJars(folder, nodes, Pair.load(old), jar)).run();
         }
     }
 
     static void check(String name, Check check) {
-        if (!name.contains(System.getProperty("only", ""))) {
+        if (!Pattern.compile(System.getProperty("only", "")).matcher(name).find()) {
             return;
         }
         checks++;
@@ -71,6 +79,8 @@ public final class Probe {
             System.out.println("FAILED  " + name + ": " + e);
             e.printStackTrace();
         }
+        SITES.forEach(Site::withoutBackground);
+        SITES.clear();
     }
 
     static void expect(Object expected, Object found) {

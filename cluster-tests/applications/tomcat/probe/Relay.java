@@ -66,7 +66,7 @@ final class Relay {
                     return;
                 }
                 if (mode != Mode.HANG) {
-                    if (mode != Mode.GATE_AT_WRITES || text.contains("HSET")) {
+                    if (mode != Mode.GATE_AT_WRITES || text.contains("HSET") || text.contains("RENAME")) {
                         gate.acquireUninterruptibly();
                         gate.release();
                     }

@@ -16,6 +16,7 @@ final class Site {
         this.path = path;
         this.contexts = contexts;
         this.ports = ports;
+        Probe.SITES.add(this);
         for (Context context : contexts) {
             // Only with this does the DeltaManager of Tomcat 9 share a login that has begun.
             IntrospectionUtils.setProperty(context.getManager(), "persistAuthenticationNotes", "true");
@@ -28,6 +29,26 @@ final class Site {
 
     Application application(int side) {
         return Application.of(contexts.get(side).getServletContext());
+    }
+
+    /** A user whose session on the first Tomcat has this object. */
+    Browser browserWith(String name, Object value) throws Exception {
+        addPage("first", (session, steps) -> session.setAttribute(name, value));
+        Browser browser = browser();
+        Probe.expect("", browser.run(Pair.A, "create page:first"));
+        return browser;
+    }
+
+    /** The manager forgets its copies. */
+    void restartManager(int side) throws Exception {
+        manager(side).stop();
+        manager(side).start();
+    }
+
+    void addPage(String name, Application.Page page) {
+        for (int side = 0; side < contexts.size(); side++) {
+            application(side).pages.put(name, page);
+        }
     }
 
     ManagerBase manager(int side) {
@@ -52,7 +73,9 @@ final class Site {
     /** From now on, only the check decides when a Tomcat looks for timeouts. */
     Site withoutBackground() {
         for (Context context : contexts) {
-            ((ManagerBase) context.getManager()).setProcessExpiresFrequency(Integer.MAX_VALUE);
+            if (context.getManager() != null) {
+                ((ManagerBase) context.getManager()).setProcessExpiresFrequency(Integer.MAX_VALUE);
+            }
         }
         return this;
     }

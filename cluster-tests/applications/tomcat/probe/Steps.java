@@ -87,6 +87,10 @@ final class Steps {
         }
     }
 
+    void take(String verb) throws Exception {
+        take(verb, "", "");
+    }
+
     private void take(String verb, String name, String value) throws Exception {
         if (!read(verb, name) && !write(verb, name, value) && !control(verb, name)) {
             respond(verb);
@@ -177,6 +181,12 @@ final class Steps {
             case "create":
                 session = request.getSession();
                 return true;
+            case "page":
+                application.pages.get(name).show(session, this);
+                return true;
+            case "commit":
+                response.flushBuffer();
+                return true;
             case "try-create":
                 try {
                     session = request.getSession();
@@ -245,7 +255,7 @@ final class Steps {
         return true;
     }
 
-    private boolean answer(Object answer) {
+    boolean answer(Object answer) {
         answers.add(String.valueOf(answer));
         return true;
     }

@@ -1,23 +1,43 @@
-/** Tomcat A has the jar of release 0.3.0, and B the current one. */
+/** Tomcat A has the jar of an earlier release, and B the current one. */
 final class Upgrades {
     private static final int OLD = Pair.A;
     private static final int NEW = Pair.B;
 
+    private final String oldJar;
     private final Pair pair;
 
-    Upgrades(Pair pair) {
+    Upgrades(String oldJar, Pair pair) {
+        this.oldJar = oldJar;
         this.pair = pair;
     }
 
     void run() {
         for (int first = OLD; first <= NEW; first++) {
             int creator = first;
-            String name = "a session of the " + (first == OLD ? "old" : "new") + " jar ";
+            String name = oldJar + ": a session of the " + (first == OLD ? "old" : "new") + " jar ";
             Probe.check(name + "has each change on both", () -> changes(creator));
             Probe.check(name + "signs in and out on both", () -> logins(creator));
             Probe.check(name + "lives while the other jar uses it", () -> timeouts(creator));
         }
-        Probe.check("a session of the old jar stays with the Service that uses it", this::services);
+        Probe.check(oldJar + ": a session stays with the Service that uses it", this::services);
+        Probe.check(oldJar + ": a guard hides no later write of either jar", this::guards);
+    }
+
+    private void guards() throws Exception {
+        Browser browser = pair.deploy().browser();
+        browser.run(NEW, "create fill:large:5000 badge:card:0");
+        for (int remover : new int[] {NEW, OLD}) {
+            for (int setter : new int[] {NEW, OLD}) {
+                browser.run(remover, "remove:card");
+                Probe.expect("[large]", browser.run(1 - remover, "names"));
+                browser.run(setter, "badge:card:1");
+                browser.run(NEW, "add:card:2");
+                browser.run(OLD, "add:card:3");
+                browser.run(NEW, "add:card:4");
+                Probe.expect("[1, 2, 3, 4]", browser.run(OLD, "get:card"));
+                Probe.expect("[1, 2, 3, 4]", browser.run(NEW, "get:card"));
+            }
+        }
     }
 
     private void services() throws Exception {

@@ -113,7 +113,7 @@ pub enum Scenario {
     /// and a rolling restart. Needs Debian's tomcat10, tomcat10-examples and default-jdk-headless
     Tomcat,
     /// The same requests go to Tomcat's own cluster and to our manager; also outages, costs, the switch and
-    /// the jar of 0.3.0. `cargo x recipes tomcat` runs it on Tomcat 9, 10.1 and 11
+    /// earlier jars. `cargo x recipes tomcat` runs it on Tomcat 9, 10.1 and 11
     TomcatProbe,
 }
 

@@ -23,8 +23,8 @@ const NODES: usize = 3;
 const DEFAULT_JARS: &str = "/usr/share/java/tomcat10";
 const LIBRARIES: &str = "annotations-api api catalina catalina-ha coyote jaspic-api jni juli servlet-api tribes util util-scan";
 
-/// Release 0.3.0, whose jar marks none of its writes. It needs Tomcat 10.1 and Java 17.
-const OLD_COMMIT: &str = "80bcff4c";
+/// The releases whose jars run beside this one. That of 0.3.0 needs Tomcat 10.1 and Java 17.
+const OLD_COMMITS: [&str; 2] = ["80bcff4c", "ade21ec6"];
 const OLD_FILES: [&str; 4] =
     ["crates/tomcat", "scripts/packaging/tomcat.sh", "LICENSE-APACHE", "LICENSE-MIT"];
 
@@ -43,8 +43,12 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     } else {
         build_jar(&jar)?;
     }
-    let has_old_jar = jars == DEFAULT_JARS && java == "java";
-    let old_jar = if has_old_jar { build_old_jar(folder)? } else { PathBuf::from("-") };
+    let mut old_jars = Vec::new();
+    if jars == DEFAULT_JARS && java == "java" {
+        for commit in OLD_COMMITS {
+            old_jars.push(build_old_jar(&folder.join(commit), commit)?);
+        }
+    }
     let mut class_path = folder.display().to_string();
     for library in LIBRARIES.split(' ') {
         class_path = format!("{class_path}:{jars}-{library}.jar");
@@ -63,7 +67,7 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     start_founders(&mut cluster, NODES)?;
     let mut probe = Command::new(&java);
     probe.args(JAVA_OPTIONS.split(' ')).args(["-cp", &class_path, "Probe"]);
-    probe.arg(folder).arg(jar).arg(old_jar).args(&ports[..2]);
+    probe.arg(folder).arg(jar).args(&ports[..2]).args(old_jars);
     let output = probe.output().with_context(|| format!("cannot run {java}"))?;
 
     let mut report = run.new_report();
@@ -76,13 +80,14 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     Ok(report)
 }
 
-fn build_old_jar(folder: &Path) -> Result<PathBuf> {
+fn build_old_jar(folder: &Path, commit: &str) -> Result<PathBuf> {
+    fs::create_dir(folder)?;
     let archive = folder.join("old.tar");
     let mut git = Command::new("git");
-    git.args(["-C", ROOT, "archive", "--output"]).arg(&archive).arg(OLD_COMMIT).args(OLD_FILES);
+    git.args(["-C", ROOT, "archive", "--output"]).arg(&archive).arg(commit).args(OLD_FILES);
     process::run(&mut git).context("in a shallow clone, run `git fetch --unshallow`")?;
     process::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
-    let jar = folder.join("old.jar");
+    let jar = folder.join(format!("{commit}.jar"));
     let mut build = Command::new(folder.join("scripts/packaging/tomcat.sh"));
     process::run(build.arg(&jar).env_remove("CATALINA_HOME"))?;
     Ok(jar)

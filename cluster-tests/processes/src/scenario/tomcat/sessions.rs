@@ -117,7 +117,8 @@ pub(super) fn a_value_that_cannot_be_stored_stays_on_its_tomcat(site: &mut Site)
         ("fill?v=9000000&", "huge", "xxx", "too large"),
     ] {
         browser.text(0, &format!("{path}k={name}"))?;
-        browser.expect(2, &format!("get?k={name}"), "null")?;
+        // The cart has changed in place, which takes no attribute away.
+        browser.expect(2, &format!("get?k={name}"), if name == "cart" { "[]" } else { "null" })?;
         let kept = browser.text(0, &format!("get?k={name}"))?;
         ensure!(kept.starts_with(start), "{name} has not stayed on its Tomcat");
         let warning = format!("attribute [{name}] stays on this Tomcat");

@@ -1,7 +1,5 @@
 package replica.tomcat;
 
-import java.util.Set;
-
 /**
  * Handles a failed lookup in the two places where no valve could catch an exception. The connector
  * looks sessions up before the valves, to choose among several cookies or versions of an
@@ -17,10 +15,6 @@ final class ConnectorLookups {
         }
     }
 
-    private static final String MAPPING = "org.apache.catalina.connector.CoyoteAdapter.postParseRequest";
-    private static final String LOGGING = "org.apache.catalina.core.ContainerBase.logAccess";
-    private static final Set<String> CALLERS = Set.of(MAPPING, LOGGING);
-
     /** An older failure belongs to an earlier request, which the connector has answered itself. */
     private static final long FAILURE_AGE_MS_MAX = 1_000;
 
@@ -30,16 +24,16 @@ final class ConnectorLookups {
 
     /** True if the caller must get no session instead of the exception. */
     static boolean absorb(NodeUnavailableException cause) {
-        String caller = findCaller();
-        if (caller.equals(MAPPING)) {
+        if (Caller.MAPPING.isOnStack()) {
             FAILURE.set(new Failure(cause));
+            return true;
         }
-        return !caller.isEmpty();
+        return Caller.ACCESS_LOG.isOnStack();
     }
 
     /** True if the connector has already waited in vain for this request. */
     static boolean hasFailed() {
-        return recentFailure() != null && findCaller().equals(MAPPING);
+        return recentFailure() != null && Caller.MAPPING.isOnStack();
     }
 
     /** After a failure, the connector may have chosen the wrong version. Returns null without one. */
@@ -55,15 +49,5 @@ final class ConnectorLookups {
             return null;
         }
         return failure.cause;
-    }
-
-    private static String findCaller() {
-        for (StackTraceElement frame : new Throwable().getStackTrace()) {
-            String method = frame.getClassName() + "." + frame.getMethodName();
-            if (CALLERS.contains(method)) {
-                return method;
-            }
-        }
-        return "";
     }
 }

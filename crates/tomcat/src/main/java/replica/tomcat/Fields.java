@@ -25,8 +25,14 @@ final class Fields {
     static final String PRINCIPAL = "principal";
     static final String AUTH_TYPE = "authType";
 
-    /** A name follows. {@link SessionContent} appends an identity to a mutable object. */
+    /** A name follows. {@link StoredValue} has the format of a mutable object. */
     static final String ATTRIBUTE = "attribute:";
+
+    /**
+     * The name of an attribute follows. A guard has a serialised null, eight random bytes as its
+     * version, and what the last call has set: nothing after a removal. See {@link Precedence}.
+     */
+    static final String GUARD = "guard:";
 
     /** One of {@link #SHARED_NOTES} follows. */
     static final String NOTE = "note:";

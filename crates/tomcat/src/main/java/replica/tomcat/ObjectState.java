@@ -7,6 +7,8 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.math.BigDecimal;
 import java.math.BigInteger;
+import java.nio.charset.StandardCharsets;
+import java.sql.Timestamp;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.time.LocalDateTime;
@@ -25,6 +27,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
+import java.util.Vector;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 
@@ -33,6 +36,7 @@ import java.util.concurrent.atomic.AtomicInteger;
  * shows that the value is unchanged, and costs far less than serialising the value.
  *
  * <p>This works for the common collections, and for classes that leave their serialisation to Java.
+ * Neither comparing nor serialising such a value waits for a lock.
  */
 final class ObjectState {
     /** The state of a value that only serialisation can examine. This state is never current. */
@@ -47,10 +51,11 @@ final class ObjectState {
             Instant.class, LocalDate.class, LocalDateTime.class);
 
     /** These classes hold only their elements. A subclass or a comparator may hold more. */
-    private static final Set<Class<?>> COLLECTIONS =
-            Set.of(ArrayList.class, LinkedList.class, HashSet.class, LinkedHashSet.class);
-    private static final Set<Class<?>> MAPS =
-            Set.of(HashMap.class, LinkedHashMap.class, ConcurrentHashMap.class);
+    private static final Set<Class<?>> COLLECTIONS = Set.copyOf(List.of(ArrayList.class,
+            LinkedList.class, HashSet.class, LinkedHashSet.class, List.of().getClass(),
+            List.of(0).getClass(), Set.of().getClass(), Set.of(0).getClass()));
+    private static final Set<Class<?>> MAPS = Set.copyOf(List.of(HashMap.class, LinkedHashMap.class,
+            ConcurrentHashMap.class, Map.of().getClass(), Map.of(0, 0).getClass()));
 
     private static final ClassValue<List<Field>> SERIALISED_FIELDS = new ClassValue<>() {
         @Override
@@ -131,12 +136,14 @@ final class ObjectState {
     private static Object[] partsOf(Object object) {
         Class<?> type = object.getClass();
         try {
-            if (COLLECTIONS.contains(type)) {
+            if (COLLECTIONS.contains(type) || (type == Vector.class && Thread.holdsLock(object))) {
                 return ((Collection<?>) object).toArray();
             } else if (MAPS.contains(type)) {
                 return keysAndValues((Map<?, ?>) object);
-            } else if (type == Date.class) {
-                return new Object[] {((Date) object).getTime()};
+            } else if (type == Date.class || type == Timestamp.class) {
+                return new Object[] {((Date) object).toInstant()};
+            } else if (type == byte[].class) {
+                return new Object[] {new String((byte[]) object, StandardCharsets.ISO_8859_1)};
             } else if (object instanceof Object[]) {
                 return ((Object[]) object).clone();
             }
@@ -193,7 +200,7 @@ final class ObjectState {
         return fields;
     }
 
-    private static boolean writesItself(Class<?> type) {
+    static boolean writesItself(Class<?> type) {
         for (Class<?> level = type; level != null; level = level.getSuperclass()) {
             for (Method method : level.getDeclaredMethods()) {
                 String name = method.getName();

@@ -39,6 +39,8 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
 
     private String node = NodeClient.DEFAULT_NODE;
     private String passwordFile;
+    private String applicationName;
+    private boolean saveChangesInPlace = true;
     private int timeout = NodeClient.DEFAULT_TIMEOUT_MS;
     private boolean notifySessionListenersOnReplication = true;
     private boolean notifyListenersOnReplication = true;
@@ -65,6 +67,24 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
     /** Sets the file with the port's password. A relative path begins at {@code CATALINA_BASE}. */
     public void setPasswordFile(String passwordFile) {
         this.passwordFile = passwordFile;
+    }
+
+    public String getApplicationName() {
+        return applicationName;
+    }
+
+    /** Keeps the sessions apart from those of other applications with the same host and path. */
+    public void setApplicationName(String applicationName) {
+        this.applicationName = applicationName;
+    }
+
+    public boolean isSaveChangesInPlace() {
+        return saveChangesInPlace;
+    }
+
+    /** Sets whether an object is also stored if it changes without a call of setAttribute. */
+    public void setSaveChangesInPlace(boolean save) {
+        this.saveChangesInPlace = save;
     }
 
     public int getTimeout() {
@@ -122,7 +142,7 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         }
         Context context = getContext();
         client = new NodeClient(context, node, passwordFile, timeout);
-        store = new SessionStore(client, context);
+        store = new SessionStore(client, context, applicationName);
         codec = new ValueCodec(context, getSessionAttributeValueClassNamePattern());
         expiry = new SessionExpiry(this);
         ScopeValve.install(getEngine());
@@ -199,6 +219,34 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
             }
             throw RequestScope.fail(e);
         }
+    }
+
+    /** The Manager application must expire all sessions, and by their present idle times. */
+    @Override
+    public Session[] findSessions() {
+        if (Caller.EXPIRE_COMMAND.isOnStack() || Caller.EXPIRE_BUTTON.isOnStack()) {
+            getSessionIdsFull().forEach(this::findSession);
+        }
+        return super.findSessions();
+    }
+
+    /**
+     * Tomcat changes the id for each login form. If a parallel request has done that first, the
+     * browser keeps that request's id. This request must not learn it, because a login may follow.
+     */
+    @Override
+    public String rotateSessionId(Session session) {
+        String oldId = session.getIdInternal();
+        String newId = generateSessionId();
+        RequestScope scope = RequestScope.current();
+        if (((ReplicaSession) session).sync.rename(newId)) {
+            session.tellChangedSessionId(newId, oldId, true, true);
+        } else if (scope != null && Caller.LOGIN_FORM.isOnStack()) {
+            scope.unusedId = newId;
+        } else {
+            throw ReplicaSession.failRename();
+        }
+        return newId;
     }
 
     /** Tomcat undeploys an old version at 0, so a node that cannot answer counts as a session. */

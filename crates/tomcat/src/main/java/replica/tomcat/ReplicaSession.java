@@ -3,6 +3,7 @@ package replica.tomcat;
 import java.io.Serializable;
 import java.security.Principal;
 import java.util.Enumeration;
+import org.apache.catalina.authenticator.Constants;
 import org.apache.catalina.session.StandardSession;
 import replica.tomcat.SessionStore.End;
 
@@ -27,8 +28,8 @@ final class ReplicaSession extends StandardSession {
     public void setId(String newId, boolean notify) {
         if (id == null) {
             sync.create(newId);
-        } else {
-            sync.rename(newId);
+        } else if (!sync.rename(newId)) {
+            throw failRename();
         }
         if (notify) {
             tellNew();
@@ -41,16 +42,15 @@ final class ReplicaSession extends StandardSession {
         if (replay != null) {
             return replay.writes.getOrDefault(name, super.getAttribute(name));
         }
-        sync.refreshIfOld();
+        sync.refreshToRead();
         Object value = super.getAttribute(name);
-        sync.expose(name, value);
-        return value;
+        return ObjectState.isMutable(value) ? sync.content.use(Fields.ATTRIBUTE + name) : value;
     }
 
     @Override
     public Enumeration<String> getAttributeNames() {
         if (Replay.of(this) == null) {
-            sync.refreshIfOld();
+            sync.refreshToRead();
         }
         return super.getAttributeNames();
     }
@@ -60,11 +60,7 @@ final class ReplicaSession extends StandardSession {
         Replay replay = Replay.of(this);
         if (replay == null) {
             sync.refreshIfOld();
-            super.setAttribute(name, value, notify);
-            if (value != null) {
-                sync.expose(name, value);
-                sync.changed(Fields.ATTRIBUTE + name);
-            }
+            sync.call(Fields.ATTRIBUTE + name, value, () -> super.setAttribute(name, value, notify));
         } else if (value == null || (value instanceof Serializable && !exclude(name, value))) {
             replay.writes.put(name, value);
         } else {
@@ -81,33 +77,27 @@ final class ReplicaSession extends StandardSession {
             return;
         }
         sync.refreshIfOld();
-        try {
-            super.removeAttribute(name, notify);
-        } finally {
-            // The attribute is gone even if valueUnbound has failed.
-            if (name != null) {
-                sync.changed(Fields.ATTRIBUTE + name);
-            }
-        }
+        sync.call(Fields.ATTRIBUTE + name, null, () -> super.removeAttribute(name, notify));
     }
 
     @Override
     public void setPrincipal(Principal principal) {
-        super.setPrincipal(principal);
-        sync.changed(Fields.PRINCIPAL);
+        sync.call(Fields.PRINCIPAL, principal, () -> super.setPrincipal(principal));
     }
 
     @Override
     public void setAuthType(String authType) {
-        super.setAuthType(authType);
-        sync.changed(Fields.AUTH_TYPE);
+        sync.call(Fields.AUTH_TYPE, authType, () -> super.setAuthType(authType));
     }
 
     @Override
     public void setNote(String name, Object value) {
-        notes.compute(name, (key, old) -> value);
-        if (Fields.SHARED_NOTES.contains(name)) {
-            sync.changed(Fields.NOTE + name);
+        // The id of a request that has lost against a parallel login form would fail the login.
+        boolean isLostId = name.equals(Constants.SESSION_ID_NOTE) && value != null && !value.equals(id);
+        if (!Fields.SHARED_NOTES.contains(name)) {
+            assign(Fields.NOTE + name, value);
+        } else if (!isLostId) {
+            sync.call(Fields.NOTE + name, value, () -> assign(Fields.NOTE + name, value));
         }
     }
 
@@ -157,6 +147,11 @@ final class ReplicaSession extends StandardSession {
         if (id != null) {
             sync.end(End.LOGOUT, notify);
         }
+    }
+
+    static NodeUnavailableException failRename() {
+        return RequestScope.fail(new NodeUnavailableException("Cannot change the id of a session, "
+                + "because a parallel request has changed it or ended the session.", null));
     }
 
     /** Invalidates this copy of a session that the node no longer has. */
@@ -228,7 +223,7 @@ final class ReplicaSession extends StandardSession {
         ApplicationLoader loader = ApplicationLoader.bind(owner.getContext());
         try {
             for (String name : keys()) {
-                if (!sync.isOnNode(Fields.ATTRIBUTE + name)) {
+                if (!sync.content.isOnNode(Fields.ATTRIBUTE + name)) {
                     removeAttributeInternal(name, true);
                 }
             }

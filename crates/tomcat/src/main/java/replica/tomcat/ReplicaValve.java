@@ -39,7 +39,7 @@ final class ReplicaValve extends ValveBase {
         if (request.isAsync()) {
             return;
         }
-        scope.saveAll(true);
+        scope.saveInValve(session -> session.saveAll(true));
         if (scope.failure() == null || scope.isRefused) {
             return;
         }

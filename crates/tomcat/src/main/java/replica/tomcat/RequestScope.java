@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 import org.apache.catalina.Context;
 import org.apache.catalina.Globals;
 import org.apache.catalina.connector.Request;
@@ -30,6 +31,15 @@ final class RequestScope {
     /** The application of the last pass through the engine. RewriteValve may choose another. */
     volatile Context context;
 
+    /** Whether the request has set or removed anything. */
+    volatile boolean hasCalls;
+
+    /** Whether a valve is saving, so that the thread holds no lock of the application. */
+    volatile boolean isInValve;
+
+    /** A new id that the session has not got, and that the browser must not get either. */
+    volatile String unusedId;
+
     private final Request request;
     private final boolean hasHook;
 
@@ -52,6 +62,11 @@ final class RequestScope {
         }
         CURRENT.set(scope);
         return scope;
+    }
+
+    /** Returns null on a thread that is in no scope. */
+    static RequestScope current() {
+        return CURRENT.get();
     }
 
     static void leave() {
@@ -105,11 +120,11 @@ final class RequestScope {
         }
     }
 
-    /** Stores all changes, also those in place. Like the next method, this only notes a failure. */
-    void saveAll(boolean isEndOfRequest) {
+    /** Saves each session in the given way. This only notes a failure. */
+    void save(Consumer<SessionSync> way) {
         for (Map.Entry<SessionSync, Integer> session : sessions.entrySet()) {
             try {
-                session.getKey().saveAll(isEndOfRequest);
+                way.accept(session.getKey());
                 session.getKey().requireNoRevertSince(session.getValue());
             } catch (NodeUnavailableException e) {
                 noteFailure(e);
@@ -117,15 +132,10 @@ final class RequestScope {
         }
     }
 
-    void savePending() {
-        for (Map.Entry<SessionSync, Integer> session : sessions.entrySet()) {
-            try {
-                session.getKey().savePending();
-                session.getKey().requireNoRevertSince(session.getValue());
-            } catch (NodeUnavailableException e) {
-                noteFailure(e);
-            }
-        }
+    void saveInValve(Consumer<SessionSync> way) {
+        isInValve = true;
+        save(way);
+        isInValve = false;
     }
 
     /** Replaces a response that has not left by the error page for 503. */
@@ -146,20 +156,20 @@ final class RequestScope {
         }
         response.setHeader("Cache-Control", "no-store");
         response.setHeader("Retry-After", "1");
-        for (int i = headers.size() - 1; i >= 0; i--) {
-            if (headers.getName(i).equalsIgnoreCase("Set-Cookie")
-                    && namesUnstoredSession(headers.getValue(i).toString())) {
-                headers.removeHeader(i);
+        for (SessionSync session : sessions.keySet()) {
+            if (!session.isStored()) {
+                removeCookie(session.id());
             }
         }
     }
 
-    private boolean namesUnstoredSession(String cookie) {
-        for (SessionSync session : sessions.keySet()) {
-            if (!session.isStored() && cookie.contains(session.id())) {
-                return true;
+    void removeCookie(String id) {
+        MimeHeaders headers = request.getResponse().getCoyoteResponse().getMimeHeaders();
+        for (int i = headers.size() - 1; i >= 0; i--) {
+            if (headers.getName(i).equalsIgnoreCase("Set-Cookie")
+                    && headers.getValue(i).toString().contains(id)) {
+                headers.removeHeader(i);
             }
         }
-        return false;
     }
 }

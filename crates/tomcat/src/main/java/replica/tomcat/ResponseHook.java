@@ -101,7 +101,10 @@ final class ResponseHook implements ActionHook, OutputBuffer {
 
     private void beforeCommit(RequestScope scope) {
         if (!scope.isFinished) {
-            scope.saveAll(false);
+            scope.save(session -> session.saveAll(false));
+        }
+        if (scope.unusedId != null) {
+            scope.removeCookie(scope.unusedId);
         }
         if (scope.failure() == null) {
             return;
@@ -124,7 +127,7 @@ final class ResponseHook implements ActionHook, OutputBuffer {
     private void beforeEnd(RequestScope scope) {
         if (!scope.isFinished && scope.failure() == null
                 && request.getAsyncContextInternal() != null) {
-            scope.saveAll(true);
+            scope.save(session -> session.saveAll(true));
             if (scope.failure() != null) {
                 // The client sees that the response is incomplete.
                 hook.action(ActionCode.CLOSE_NOW, scope.failure());

@@ -54,7 +54,7 @@ final class ScopeValve extends ValveBase {
             scope.noteFailure(e);
         } finally {
             try {
-                scope.savePending();
+                scope.saveInValve(SessionSync::savePending);
             } finally {
                 RequestScope.leave();
             }

@@ -1,7 +1,9 @@
 package replica.tomcat;
 
+import static replica.tomcat.StoredValue.identityIn;
+import static replica.tomcat.StoredValue.withIdentity;
+
 import java.io.IOException;
-import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
@@ -14,14 +16,11 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
 
 /**
  * Translates between the objects of a session and the bytes on the node, and finds the changes.
  * {@link #apply}, {@link #accept} and {@link #revert} need the lock of the session.
- *
- * <p>A mutable attribute is stored with an identity after the serialised object: eight random bytes
- * and a tag. The identity stays while the object changes in place, and two attributes with one
- * object share it. Release 0.3.0 does not read beyond the object.
  */
 final class SessionContent {
     /** A field as this Tomcat has last read or written it. */
@@ -42,7 +41,7 @@ final class SessionContent {
 
         Field(byte[] stored, byte[] baseline, Object value) {
             this.stored = stored;
-            this.baseline = Arrays.equals(stored, baseline) ? stored : baseline;
+            this.baseline = StoredValue.areEqual(stored, baseline) ? stored : baseline;
             this.value = value;
         }
     }
@@ -67,6 +66,15 @@ final class SessionContent {
         boolean isWriteInPlace() {
             return needsWrite && !isCall(mark);
         }
+
+        boolean wasMutable() {
+            return known != null
+                    && (identityIn(known.stored) != null || ObjectState.isMutable(known.value));
+        }
+
+        private byte[] storedBefore() {
+            return known == null ? null : known.stored;
+        }
     }
 
     /** An attribute that another Tomcat has changed. Either value may be null. */
@@ -84,8 +92,8 @@ final class SessionContent {
         }
     }
 
-    private static final int IDENTITY_TAG = 0xff1de271;
-    private static final int IDENTITY_BYTES = Long.BYTES + Integer.BYTES;
+    /** Stands for the bytes of a value that another thread is changing, or has locked. */
+    private static final byte[] BUSY = {};
 
     /** Another thread may change an object while this thread serialises the object. */
     private static final int ENCODE_ATTEMPTS = 3;
@@ -100,13 +108,51 @@ final class SessionContent {
     /** The fields that have been set or removed and are not stored yet. Each call has a new mark. */
     private final Map<String, Object> pending = new ConcurrentHashMap<>();
 
-    SessionContent(ReplicaSession session, ReplicaManager manager) {
+    /** The fields whose serialisation waits for a lock of the application. */
+    private final Map<String, DetachedEncoding> locked = new ConcurrentHashMap<>();
+
+    /** Its monitor also guards {@link #calls}, and orders calls and arrivals. */
+    private final ObjectsInUse inUse;
+
+    /** The field of each call that is still running, and so has no mark yet. */
+    private final List<String> calls = new ArrayList<>(0);
+
+    SessionContent(ReplicaSession session, ReplicaManager manager, ObjectsInUse inUse) {
         this.session = session;
         this.manager = manager;
+        this.inUse = inUse;
     }
 
-    void markPending(String field) {
-        pending.put(field, new Object());
+    /** Returns a value for the application, which may then change the value in place. */
+    Object use(String field) {
+        synchronized (inUse) {
+            Object value = session.valueOf(field);
+            boolean isWatched = manager.isSaveChangesInPlace() && hasIdentity(field, value);
+            return isWatched && !calls.contains(field) ? inUse.use(field, value) : value;
+        }
+    }
+
+    void beginCall(String field, Object value) {
+        RequestScope scope = RequestScope.current();
+        if (scope != null) {
+            scope.hasCalls = true;
+        }
+        synchronized (inUse) {
+            calls.add(field);
+            if (inUse.has(field, value)) {
+                // The application sets the same object again, so Tomcat must not unbind a later copy.
+                session.assign(field, value);
+            }
+        }
+    }
+
+    void endCall(String field) {
+        synchronized (inUse) {
+            pending.put(field, new Object());
+            calls.remove(field);
+            inUse.replace(field, session.valueOf(field));
+            use(field);
+        }
     }
 
     Set<String> pending() {
@@ -119,8 +165,8 @@ final class SessionContent {
     }
 
     /**
-     * Serialises those of these fields that may have changed. The caller holds no lock, because the
-     * code of the application may wait for other locks.
+     * Serialises those of these fields that may have changed. The caller does not hold the lock of
+     * the session, because the code of the application may wait for other locks.
      */
     List<Change> findChanges(Collection<String> selected) {
         List<String> suspects = new ArrayList<>();
@@ -169,16 +215,12 @@ final class SessionContent {
             Change change =
                     new Change(field, pending.get(field), fields.get(field), session.valueOf(field));
             if (change.value != null && !session.isFiltered(field, change.value)) {
-                try {
-                    if (!encoded.containsKey(change.value)) {
-                        encoded.put(change.value, serialise(field, change.value));
-                    }
-                } catch (ConcurrentModificationException e) {
+                change.bytes = encoded.computeIfAbsent(change.value, value -> serialiseSafely(change));
+                if (change.bytes == BUSY) {
                     // The node keeps the last whole state until a later attempt succeeds.
                     pending.putIfAbsent(field, RETRY);
                     continue;
                 }
-                change.bytes = encoded.get(change.value);
                 if (change.bytes != null && hasIdentity(field, change.value)) {
                     long identity = identities.computeIfAbsent(change.value, value -> newIdentity());
                     change.bytes = withIdentity(change.bytes, identity);
@@ -208,7 +250,8 @@ final class SessionContent {
                 manager.warnOnce("The session's " + Fields.describe(change.field) + " stays on this "
                         + "Tomcat, because the session would be too large for the node. Store less, "
                         + "or raise the node's resp.key_bytes_max.");
-                fields.put(change.field, new Field(null, change.bytes, change.value));
+                byte[] kept = change.isWriteInPlace() ? change.storedBefore() : null;
+                fields.put(change.field, new Field(kept, change.bytes, change.value));
             } else if (change.bytes == null && (change.needsWrite || !isOnNode(change.field))) {
                 fields.remove(change.field);
             } else if (change.needsWrite) {
@@ -231,13 +274,14 @@ final class SessionContent {
             }
         }
         for (Change change : failed) {
-            load(change.field, change.known == null ? null : change.known.stored, arrivals);
+            load(change.field, change.storedBefore(), change.isWriteInPlace(), arrivals);
         }
         return arrivals;
     }
 
-    /** Takes over the fields that differ from the known ones. A pending call wins. */
-    List<Arrival> apply(Map<String, byte[]> stored) {
+    /** Takes over the fields that differ from the known ones. */
+    List<Arrival> apply(Map<String, byte[]> stored, Precedence precedence) {
+        Set<String> renewed = precedence.resolve(stored);
         List<String> changed = new ArrayList<>();
         for (String field : fields.keySet()) {
             if (isOnNode(field) && !stored.containsKey(field)) {
@@ -254,11 +298,10 @@ final class SessionContent {
         List<Arrival> arrivals = new ArrayList<>();
         for (String field : changed) {
             byte[] bytes = stored.get(field);
-            if (isCall(pending.get(field))) {
-                fields.put(field, new Field(bytes, bytes, null));
-            } else {
-                load(field, bytes, arrivals);
-            }
+            Field known = fields.get(field);
+            boolean isInPlace = StoredValue.isChangeInPlace(bytes) && !renewed.contains(field)
+                    && hasIdentityOf(known, bytes) && known.value != null;
+            load(field, bytes, isInPlace, arrivals);
         }
         return arrivals;
     }
@@ -286,29 +329,57 @@ final class SessionContent {
 
     private boolean needsWrite(Change change) {
         Field known = change.known;
-        if (change.bytes != null) {
-            return known == null || !Arrays.equals(change.bytes, known.baseline);
+        boolean differs = known == null || !StoredValue.areEqual(change.bytes, known.baseline);
+        if (!isCall(change.mark)) {
+            // A change in place never takes an attribute away.
+            return differs && identityIn(change.bytes) != null;
         }
-        if (known == null || known.stored == null) {
-            return false;
+        if (change.bytes != null) {
+            // The same state needs a guard if it was saved before the call.
+            return differs || StoredValue.isChangeInPlace(known.stored)
+                    || StoredValue.isChangeInPlace(known.baseline);
         }
         // A value that the filters leave out stays for the other Tomcats.
-        return known.baseline != null
-                || (isCall(change.mark) && !session.isFiltered(change.field, null));
+        return change.storedBefore() != null && !session.isFiltered(change.field, null);
+    }
+
+    /** Only a request that has made a call waits for a lock, after the application has returned. */
+    private byte[] serialiseSafely(Change change) {
+        RequestScope scope = RequestScope.current();
+        boolean isInValve = scope != null && scope.isInValve;
+        if (!ObjectState.isMutable(change.value) || (isInValve && scope.hasCalls && isCall(change.mark))
+                || ObjectState.of(change.value) != ObjectState.OPAQUE) {
+            return serialise(change, part -> {});
+        }
+        DetachedEncoding earlier = locked.get(change.field);
+        if (earlier != null && !earlier.await()) {
+            return BUSY;
+        }
+        DetachedEncoding encoding = new DetachedEncoding(visitor -> serialise(change, visitor),
+                () -> inUse.requests() <= (isInValve ? 1 : 0));
+        if (encoding.await()) {
+            return encoding.bytes();
+        }
+        locked.put(change.field, encoding);
+        encoding.abandon(() -> {
+            locked.remove(change.field, encoding);
+            session.sync.saveUnlocked(change.field);
+        });
+        return BUSY;
     }
 
     /** Returns null for a value that stays on this Tomcat. */
-    private byte[] serialise(String field, Object value) {
+    private byte[] serialise(Change change, Consumer<Object> visitor) {
         for (int attempt = 1; ; attempt++) {
             try {
-                return manager.codec().encode(value);
+                return manager.codec().encode(change.value, visitor);
             } catch (ConcurrentModificationException e) {
                 if (attempt == ENCODE_ATTEMPTS) {
-                    throw e;
+                    return BUSY;
                 }
             } catch (IOException | RuntimeException | LinkageError | StackOverflowError e) {
                 if (attempt == ENCODE_ATTEMPTS || !(e instanceof RuntimeException)) {
-                    manager.warnOnce("The session's " + Fields.describe(field) + " stays on this "
+                    manager.warnOnce("The session's " + Fields.describe(change.field) + " stays on this "
                             + "Tomcat (" + e + "). To share the value, make it Serializable with "
                             + "all that it refers to.");
                     return null;
@@ -317,34 +388,60 @@ final class SessionContent {
         }
     }
 
-    /** Gives a field the value that the node has, or none. A value that is left out stays there. */
-    private void load(String field, byte[] stored, List<Arrival> arrivals) {
-        Object old = session.valueOf(field);
+    /**
+     * Gives a field the value that the node has, or none. A value that is left out stays there, and
+     * a call on this Tomcat wins.
+     */
+    private void load(String field, byte[] stored, boolean isInPlace, List<Arrival> arrivals) {
+        Field known = fields.get(field);
         Field loaded = stored == null ? null : decode(field, stored);
-        Field known = loaded == null ? fields.remove(field) : fields.put(field, loaded);
-        Object value = loaded == null ? null : loaded.value;
-        session.assign(field, value);
-        if (field.startsWith(Fields.ATTRIBUTE) && old != value) {
-            Long identity = identityIn(stored);
-            boolean isInPlace = old != null && value != null && known != null && identity != null
-                    && identity.equals(identityIn(known.stored));
-            arrivals.add(new Arrival(Fields.nameIn(field), old, value, isInPlace));
+        boolean isSame = hasIdentityOf(known, stored);
+        if (isInPlace && isSame && (loaded.value == null || readsTheSame(field, known, loaded))) {
+            fields.put(field, new Field(stored, known.baseline, known.value));
+            return;
+        }
+        synchronized (inUse) {
+            if (calls.contains(field) || isCall(pending.get(field))) {
+                fields.put(field, new Field(stored, stored, null));
+                return;
+            }
+            Object old = session.valueOf(field);
+            Object value = loaded == null ? null : loaded.value;
+            fields.compute(field, (name, replaced) -> loaded);
+            session.assign(field, value);
+            if (!isInPlace) {
+                inUse.replace(field, value);
+            }
+            if (field.startsWith(Fields.ATTRIBUTE) && old != value) {
+                boolean staysBound = isSame && old != null && value != null;
+                arrivals.add(new Arrival(Fields.nameIn(field), old, value, staysBound));
+            }
         }
     }
 
+    /** A lock has other bytes while it is held, but Java reads each lock as a free one. */
+    private boolean readsTheSame(String field, Field known, Field loaded) {
+        return StoredValue.lengthWithoutBase(known.stored) == StoredValue.lengthWithoutBase(loaded.stored)
+                && StoredValue.areEqual(deserialise(field, known.stored).baseline, loaded.baseline);
+    }
+
     private Field decode(String field, byte[] stored) {
+        if (identityIn(stored) != null && !session.isFiltered(field, null)) {
+            for (Field alias : fields.values()) {
+                if (alias.value != null && StoredValue.areEqual(alias.stored, stored)) {
+                    return new Field(stored, alias.baseline, alias.value);
+                }
+            }
+        }
+        return deserialise(field, stored);
+    }
+
+    private Field deserialise(String field, byte[] stored) {
         Field leftOut = new Field(stored, null, null);
         if (session.isFiltered(field, null)) {
             return leftOut;
         }
         Long identity = identityIn(stored);
-        if (identity != null) {
-            for (Field alias : fields.values()) {
-                if (alias.value != null && Arrays.equals(alias.stored, stored)) {
-                    return new Field(alias.stored, alias.baseline, alias.value);
-                }
-            }
-        }
         try {
             ValueCodec codec = manager.codec();
             Object value = field.startsWith(Fields.ATTRIBUTE)
@@ -373,22 +470,12 @@ final class SessionContent {
         return field.startsWith(Fields.ATTRIBUTE) && ObjectState.isMutable(value);
     }
 
+    private static boolean hasIdentityOf(Field known, byte[] stored) {
+        Long identity = identityIn(stored);
+        return known != null && identity != null && identity.equals(identityIn(known.stored));
+    }
+
     private static long newIdentity() {
         return ThreadLocalRandom.current().nextLong();
-    }
-
-    private static byte[] withIdentity(byte[] object, long identity) {
-        ByteBuffer bytes = ByteBuffer.allocate(object.length + IDENTITY_BYTES);
-        return bytes.put(object).putLong(identity).putInt(IDENTITY_TAG).array();
-    }
-
-    /** Returns null for bytes without an identity. */
-    private static Long identityIn(byte[] bytes) {
-        if (bytes == null || bytes.length < IDENTITY_BYTES) {
-            return null;
-        }
-        ByteBuffer end = ByteBuffer.wrap(bytes, bytes.length - IDENTITY_BYTES, IDENTITY_BYTES);
-        long identity = end.getLong();
-        return end.getInt() == IDENTITY_TAG ? Long.valueOf(identity) : null;
     }
 }

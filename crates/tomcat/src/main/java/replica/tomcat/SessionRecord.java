@@ -40,6 +40,8 @@ final class SessionRecord {
     /** A login changes the id twice, and each failover once. The ids of routes can form a circle. */
     private static final int MOVES_MAX = 16;
 
+    final Precedence precedence = new Precedence();
+
     private final SessionStore store;
     private final long created;
     private String id;
@@ -126,7 +128,7 @@ final class SessionRecord {
 
     /**
      * Stores changes, and creates the session if the node lacks it. A field that does not fit is
-     * removed from the node.
+     * removed from the node, unless it has only changed in place.
      *
      * @param isNew whether another Tomcat may be creating the same session, by a shared cookie
      * @return the fields that did not fit, or null if the session no longer has this id
@@ -204,10 +206,21 @@ final class SessionRecord {
     /** Begins with the interval and the smallest fields, so that as many as possible fit. */
     private Set<String> writeSingly(Map<String, byte[]> values, Collection<String> removals,
             boolean isNew) {
-        if (!removals.isEmpty() && !send(Map.of(), removals, isNew)) {
+        // Attributes matter more than guards. The next read shows which guards are left.
+        isTraceable = false;
+        List<String> unwanted = new ArrayList<>(removals);
+        unwanted.addAll(precedence.spareGuards());
+        Snapshot latest = store.read(id);
+        if (latest != null) {
+            Precedence found = new Precedence();
+            found.resolve(latest.fields);
+            unwanted.addAll(found.spareGuards());
+        }
+        if (!unwanted.isEmpty() && !send(Map.of(), unwanted, isNew)) {
             return null;
         }
         List<String> fields = new ArrayList<>(values.keySet());
+        fields.removeAll(precedence.spareGuards());
         fields.sort(Comparator.comparingInt(
                 field -> field.equals(Fields.INTERVAL) ? 0 : values.get(field).length));
         Set<String> refused = new HashSet<>();
@@ -224,7 +237,8 @@ final class SessionRecord {
             }
         }
         List<String> outdated = new ArrayList<>(refused);
-        outdated.removeIf(field -> !Fields.isContent(field));
+        outdated.removeIf(
+                field -> !Fields.isContent(field) || StoredValue.isChangeInPlace(values.get(field)));
         return outdated.isEmpty() || send(Map.of(), outdated, isNew) ? refused : null;
     }
 

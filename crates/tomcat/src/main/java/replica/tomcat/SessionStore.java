@@ -24,7 +24,8 @@ import org.apache.catalina.Context;
  *   <li>{@code tomcat-scan:…} and {@code tomcat-route:…} give a task to one Tomcat.
  * </ul>
  *
- * <p>The channel {@code tomcat-end:HOST/CONTEXT} announces each id that is no longer valid.
+ * <p>The channel {@code tomcat-end:HOST/CONTEXT} announces each id that is no longer valid. With
+ * an {@code applicationName}, {@code NAME@} comes before each {@code HOST}.
  */
 final class SessionStore {
     /** A session as the node has it. */
@@ -74,11 +75,13 @@ final class SessionStore {
     private final NodeClient node;
     private final String application;
 
-    SessionStore(NodeClient node, Context context) {
+    SessionStore(NodeClient node, Context context, String name) {
         this.node = node;
         this.service = new ServiceName(context);
+        String host = context.getParent().getName();
+        String prefix = name == null || name.isEmpty() ? host : name + "@" + host;
         // Otherwise a client's id could name a session of an application with a longer name.
-        this.application = (context.getParent().getName() + context.getName()).replace(":", "%3A");
+        this.application = (prefix + context.getName()).replace(":", "%3A");
     }
 
     /** Returns null if there is no such session, or if the session belongs to another Service. */
@@ -128,6 +131,12 @@ final class SessionStore {
     Long write(String id, Map<String, byte[]> values, Collection<String> removals,
             SessionTimer timer) {
         List<List<?>> commands = new ArrayList<>();
+        // A Tomcat that sees the guard of a removal must not see the removed object any more.
+        if (!removals.isEmpty()) {
+            List<Object> remove = new ArrayList<>(List.of("HDEL", key(id)));
+            remove.addAll(removals);
+            commands.add(remove);
+        }
         if (!values.isEmpty()) {
             List<Object> set = new ArrayList<>(List.of("HSET", key(id)));
             for (Map.Entry<String, byte[]> value : values.entrySet()) {
@@ -135,11 +144,6 @@ final class SessionStore {
                 set.add(value.getValue());
             }
             commands.add(set);
-        }
-        if (!removals.isEmpty()) {
-            List<Object> remove = new ArrayList<>(List.of("HDEL", key(id)));
-            remove.addAll(removals);
-            commands.add(remove);
         }
         if (timer != null) {
             commands.add(expire(id, timer));

@@ -3,11 +3,9 @@ package replica.tomcat;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import replica.tomcat.SessionContent.Arrival;
 import replica.tomcat.SessionContent.Change;
@@ -30,9 +28,11 @@ final class SessionSync {
     /** A running request sees the changes of other Tomcats at most this late. */
     private static final long COPY_AGE_MS_MAX = 200;
 
+    final SessionContent content;
+
     private final ReplicaSession session;
     private final ReplicaManager manager;
-    private final SessionContent content;
+    private final ObjectsInUse inUse = new ObjectsInUse();
 
     /**
      * Orders the reads and writes on the node, and guards changes of the record, the content and
@@ -52,16 +52,10 @@ final class SessionSync {
     /** The id has become invalid during a request, so the end of that request checks again. */
     private volatile boolean isStale;
 
-    /** The attributes that running requests have got or set, and so may change in place. */
-    private final Set<String> exposed = ConcurrentHashMap.newKeySet();
-
-    /** The requests that use this copy now. A change needs the monitor of {@link #exposed}. */
-    private volatile int requests;
-
     SessionSync(ReplicaSession session, ReplicaManager manager) {
         this.session = session;
         this.manager = manager;
-        this.content = new SessionContent(session, manager);
+        this.content = new SessionContent(session, manager, inUse);
     }
 
     /** A request stores a new session together with the first attributes. */
@@ -84,7 +78,7 @@ final class SessionSync {
             session.setCreationTime(snapshot.created);
             session.setValid(true);
             noteCheck();
-            return content.apply(snapshot.fields);
+            return content.apply(snapshot.fields, record.precedence);
         }
     }
 
@@ -107,10 +101,6 @@ final class SessionSync {
         return record.isStored();
     }
 
-    boolean isOnNode(String field) {
-        return content.isOnNode(field);
-    }
-
     int reverts() {
         return reverts;
     }
@@ -128,9 +118,18 @@ final class SessionSync {
      * lookup. A write needs a recent copy too, because only a difference from the copy is stored.
      */
     void refreshIfOld() {
-        boolean isOld = requests == 0 || SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX;
+        boolean isOld = inUse.requests() == 0 || SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX;
         if (isOld && record != null && record.isStored() && !hasEnded && !Thread.holdsLock(lock)) {
             read(!isBusy());
+        }
+    }
+
+    /** A tool such as the Manager application asks for some twenty attributes of each session. */
+    void refreshToRead() {
+        ClassLoader caller = Thread.currentThread().getContextClassLoader();
+        if (inUse.requests() > 0 || SessionTimer.nowMs() - checkedMs > COPY_AGE_MS_MAX
+                || caller == manager.getContext().getLoader().getClassLoader()) {
+            refreshIfOld();
         }
     }
 
@@ -149,9 +148,7 @@ final class SessionSync {
     }
 
     void beginRequest() {
-        synchronized (exposed) {
-            requests++;
-        }
+        inUse.countRequests(1);
         RequestScope.join(this);
         touch();
     }
@@ -165,10 +162,9 @@ final class SessionSync {
                 touch();
             }
         } finally {
-            synchronized (exposed) {
-                requests = Math.max(0, requests - 1);
-            }
+            inUse.countRequests(-1);
         }
+        saveLeftovers();
         if (isStale) {
             check();
         }
@@ -192,19 +188,19 @@ final class SessionSync {
         }
     }
 
-    void expose(String name, Object value) {
-        if (ObjectState.isMutable(value)) {
-            exposed.add(Fields.ATTRIBUTE + name);
-        }
-    }
-
-    /** Stores a field now, unless the running request does that before its response leaves. */
-    void changed(String field) {
+    /** Changes a field, and stores it unless the request does that before its response leaves. */
+    void call(String field, Object value, Runnable change) {
         int revertsBefore = reverts;
-        content.markPending(field);
-        if (record != null && !RequestScope.defersWritesOf(this)) {
-            savePending();
-            requireNoRevertSince(revertsBefore);
+        content.beginCall(field, value);
+        try {
+            change.run();
+        } finally {
+            // An attribute is gone even if valueUnbound has failed.
+            content.endCall(field);
+            if (record != null && !RequestScope.defersWritesOf(this)) {
+                savePending();
+                requireNoRevertSince(revertsBefore);
+            }
         }
     }
 
@@ -215,8 +211,11 @@ final class SessionSync {
         }
         News news = new News();
         exchange(() -> {
-            if (!hasEnded && record.isStored()) {
-                write(Map.of(Fields.INTERVAL, SessionRecord.encodeInterval(interval)), List.of(), news);
+            Map<String, byte[]> values = Map.of(Fields.INTERVAL, SessionRecord.encodeInterval(interval));
+            boolean isDone = hasEnded || !record.isStored();
+            while (!isDone) {
+                isDone = record.write(values, List.of(), session.isInFirstRequest()) != null
+                        || !followRoute(news);
             }
             session.assignInterval(interval);
             return null;
@@ -230,24 +229,26 @@ final class SessionSync {
 
     /** Also stores the objects that have changed without a call of setAttribute. */
     void saveAll(boolean isEndOfRequest) {
-        if (exposed.isEmpty()) {
-            savePending();
-            return;
-        }
-        Set<String> fields = new HashSet<>(content.pending());
-        synchronized (exposed) {
-            fields.addAll(exposed);
-            if (isEndOfRequest && requests <= 1) {
-                exposed.clear();
-            }
-        }
+        Set<String> fields = inUse.fields(isEndOfRequest);
+        fields.addAll(content.pending());
         save(fields);
     }
 
-    /** Stores an object that another thread kept changing during the last request. */
+    /** Stores an object that another thread kept changing or locking during the last request. */
     void saveLeftovers() {
-        if (requests == 0 && record.isStored()) {
+        if (inUse.requests() == 0 && record.isStored()) {
             savePending();
+        }
+    }
+
+    /** Stores an object that was locked at the last attempt. No request may follow. */
+    void saveUnlocked(String field) {
+        try {
+            if (manager.getState().isAvailable()) {
+                save(List.of(field));
+            }
+        } catch (NodeUnavailableException e) {
+            manager.log().warn(e.getMessage());
         }
     }
 
@@ -257,14 +258,15 @@ final class SessionSync {
         }
     }
 
-    void rename(String newId) {
+    /** Returns false if a parallel request has changed the id, or ended the session. */
+    boolean rename(String newId) {
         News news = new News();
         boolean isRenamed = exchange(() -> {
             if (hasEnded) {
                 return false;
             }
             while (!record.rename(newId)) {
-                if (!followRoute(Set.of(), news)) {
+                if (!followRoute(news)) {
                     return false;
                 }
             }
@@ -272,11 +274,7 @@ final class SessionSync {
             return true;
         });
         tell(news);
-        if (!isRenamed) {
-            isStale = true;
-            throw RequestScope.fail(new NodeUnavailableException("Cannot change the id of a session, "
-                    + "because a parallel request has changed it or ended the session.", null));
-        }
+        return isRenamed;
     }
 
     /** Ends the session on all Tomcats. */
@@ -296,7 +294,7 @@ final class SessionSync {
     /** True while a request uses this copy, unless the request lasts like a stream of events. */
     private boolean isBusy() {
         long sinceMs = System.currentTimeMillis() - session.getThisAccessedTimeInternal();
-        return requests > 0 && sinceMs < REQUEST_MS_MAX;
+        return inUse.requests() > 0 && sinceMs < REQUEST_MS_MAX;
     }
 
     /**
@@ -356,15 +354,11 @@ final class SessionSync {
     }
 
     /** A failover changes the id, but must not drop what a running request writes. */
-    private boolean followRoute(Set<String> unwritten, News news) {
+    private boolean followRoute(News news) {
         Snapshot snapshot = record.follow(Routes::differOnlyInRoute);
         if (snapshot == null) {
+            isStale = true;
             return false;
-        }
-        for (String field : unwritten) {
-            if (Fields.isContent(field)) {
-                content.markPending(field);
-            }
         }
         apply(snapshot, news);
         return true;
@@ -377,7 +371,7 @@ final class SessionSync {
         }
         isStale = false;
         noteCheck();
-        news.arrivals.addAll(content.apply(snapshot.fields));
+        news.arrivals.addAll(content.apply(snapshot.fields, record.precedence));
     }
 
     private void noteCheck() {
@@ -417,7 +411,7 @@ final class SessionSync {
             News news = new News();
             try {
                 if (record.isStored() && changes.stream().anyMatch(Change::isWriteInPlace)) {
-                    // Another Tomcat may have removed or replaced the object, as at a logout.
+                    // An earlier change in place wins, and so does a call that has no guard.
                     read(false);
                 }
                 isSaved = trySave(changes, news);
@@ -441,51 +435,50 @@ final class SessionSync {
 
     /** Returns false if a parallel request has made the bytes out of date. */
     private boolean trySave(List<Change> changes, News news) {
-        Map<String, byte[]> values = new HashMap<>();
-        List<String> removals = new ArrayList<>();
-        for (Change change : changes) {
-            if (change.needsWrite && change.bytes == null) {
-                removals.add(change.field);
-            } else if (change.needsWrite) {
-                values.put(change.field, change.bytes);
-            }
+        if (!record.isStored() || changes.stream().anyMatch(change -> change.needsWrite)) {
+            return exchange(() -> !hasEnded && content.areCurrent(changes) && write(changes, news));
         }
-        Supplier<Boolean> work = () -> {
-            if (hasEnded || !content.areCurrent(changes)) {
+        synchronized (lock) {
+            if (!content.areCurrent(changes)) {
                 return false;
             }
-            if (!record.isStored()) {
-                int interval = session.getMaxInactiveInterval();
-                values.put(Fields.INTERVAL, SessionRecord.encodeInterval(interval));
-            }
-            Set<String> refused = write(values, removals, news);
-            if (refused == null) {
-                news.reverted.addAll(content.revert(changes));
-            } else {
-                content.accept(changes, refused);
-            }
+            content.accept(changes, Set.of());
             return true;
-        };
-        if (values.isEmpty() && removals.isEmpty() && record.isStored()) {
-            synchronized (lock) {
-                return work.get();
-            }
         }
-        return exchange(work);
     }
 
-    /** Returns the fields that were too large, or null if the write was dropped. */
-    private Set<String> write(Map<String, byte[]> values, List<String> removals, News news) {
-        if (values.isEmpty() && removals.isEmpty()) {
-            return Set.of();
+    /** Returns false if the write has to be repeated under the id of another route. */
+    private boolean write(List<Change> changes, News news) {
+        Map<String, byte[]> values = new HashMap<>();
+        List<String> removals = new ArrayList<>(record.precedence.takeSurplus());
+        for (Change change : changes) {
+            if (!change.needsWrite) {
+                continue;
+            }
+            if (change.isWriteInPlace()) {
+                change.bytes = record.precedence.markInPlace(change.field, change.bytes);
+            }
+            if (change.bytes == null) {
+                removals.add(change.field);
+            } else {
+                values.put(change.field, change.bytes);
+            }
+            if (!change.isWriteInPlace() && manager.isSaveChangesInPlace()) {
+                record.precedence.guard(change.field, change.wasMutable(), values);
+            }
         }
+        if (!record.isStored()) {
+            values.put(Fields.INTERVAL, SessionRecord.encodeInterval(session.getMaxInactiveInterval()));
+        }
+        removals.removeAll(values.keySet());
         Set<String> refused = record.write(values, removals, session.isInFirstRequest());
-        while (refused == null && followRoute(values.keySet(), news)) {
-            refused = record.write(values, removals, false);
+        if (refused != null) {
+            content.accept(changes, refused);
+        } else if (followRoute(news)) {
+            return false;
+        } else {
+            news.reverted.addAll(content.revert(changes));
         }
-        if (refused == null) {
-            isStale = true;
-        }
-        return refused;
+        return true;
     }
 }

@@ -28,14 +28,12 @@ public final class SwitchValve extends ValveBase {
     /** The Tomcats of a cluster see the timeout of a session at slightly different idle times. */
     private static final long IDLE_TOLERANCE_MS = 500;
 
-    /** This package delivers the messages of the other Tomcats. */
-    private static final String CLUSTER_PACKAGE = "org.apache.catalina.tribes.";
-
     /** The ids whose state on the node is out of date. Each has the call to repeat. */
     private final Map<String, Runnable> backlog = new ConcurrentHashMap<>();
 
     private String node = NodeClient.DEFAULT_NODE;
     private String passwordFile;
+    private String applicationName;
 
     private StandardContext context;
     private NodeClient client;
@@ -57,6 +55,11 @@ public final class SwitchValve extends ValveBase {
     /** See {@link ReplicaManager#setPasswordFile}. */
     public void setPasswordFile(String passwordFile) {
         this.passwordFile = passwordFile;
+    }
+
+    /** See {@link ReplicaManager#setApplicationName}. */
+    public void setApplicationName(String applicationName) {
+        this.applicationName = applicationName;
     }
 
     @Override
@@ -112,7 +115,7 @@ public final class SwitchValve extends ValveBase {
         }
         context = (StandardContext) getContainer();
         client = new NodeClient(context, node, passwordFile, NodeClient.DEFAULT_TIMEOUT_MS);
-        export = new SessionExport(context, new SessionStore(client, context));
+        export = new SessionExport(context, new SessionStore(client, context, applicationName));
         hasCopiedAll = false;
         Ends ends = new Ends();
         context.addApplicationLifecycleListener(ends);
@@ -204,8 +207,7 @@ public final class SwitchValve extends ValveBase {
                 return;
             }
             long created = event.getSession().getCreationTime();
-            boolean isFromOtherTomcat = StackWalker.getInstance().walk(frames -> frames.anyMatch(
-                    frame -> frame.getClassName().startsWith(CLUSTER_PACKAGE)));
+            boolean isFromOtherTomcat = Caller.OTHER_TOMCAT.isOnStack();
             delete(id, () -> logOut(id, created, isFromOtherTomcat));
         }
 

@@ -6,12 +6,31 @@ import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.ObjectInputStream;
 import java.io.ObjectOutputStream;
+import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import org.apache.catalina.Context;
 import org.apache.catalina.util.CustomObjectInputStream;
 
 /** Java's serialisation, with the class loader and the class filter of a web application. */
 final class ValueCodec {
+    private static final class VisitingStream extends ObjectOutputStream {
+        private final Consumer<Object> visitor;
+
+        VisitingStream(ByteArrayOutputStream bytes, Consumer<Object> visitor) throws IOException {
+            super(bytes);
+            this.visitor = visitor;
+            enableReplaceObject(true);
+        }
+
+        @Override
+        protected Object replaceObject(Object part) {
+            if (part != null) {
+                visitor.accept(part);
+            }
+            return part;
+        }
+    }
+
     /** The classes in Tomcat's principal and in the saved request of a FORM login. */
     private static final String LOGIN_CLASSES = String.join("|",
             "java\\.lang\\.(Integer|Number|String\\$CaseInsensitiveComparator)",
@@ -34,9 +53,14 @@ final class ValueCodec {
     }
 
     byte[] encode(Object value) throws IOException {
+        return encode(value, part -> {});
+    }
+
+    /** The visitor sees each part of the value before that part is written. */
+    byte[] encode(Object value, Consumer<Object> visitor) throws IOException {
         ByteArrayOutputStream bytes = new ByteArrayOutputStream();
         ApplicationLoader loader = ApplicationLoader.bind(context);
-        try (ObjectOutputStream output = new ObjectOutputStream(bytes)) {
+        try (ObjectOutputStream output = new VisitingStream(bytes, visitor)) {
             output.writeObject(value);
         } finally {
             loader.unbind();

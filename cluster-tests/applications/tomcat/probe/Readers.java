@@ -1,0 +1,169 @@
+import java.io.Serializable;
+import java.text.SimpleDateFormat;
+import java.util.ArrayList;
+import java.util.Date;
+import java.util.List;
+import java.util.concurrent.Future;
+
+/** A request that calls neither setAttribute nor removeAttribute undoes no other request. */
+final class Readers {
+    /** Showing this bean changes its bytes. */
+    private static final class Dated implements Serializable {
+        private static final long serialVersionUID = 1L;
+        private final SimpleDateFormat format = new SimpleDateFormat();
+        private int number;
+
+        @Override
+        public String toString() {
+            format.format(new Date(System.nanoTime()));
+            return Integer.toString(number);
+        }
+    }
+
+    private static final int A = Pair.A;
+    private static final int B = Pair.B;
+    private static final int RACES = Integer.getInteger("races", 30);
+
+    private final Comparisons comparisons;
+    private final Pair ours;
+
+    Readers(Pair delta, Pair ours) {
+        this.comparisons = new Comparisons(delta, ours);
+        this.ours = ours;
+    }
+
+    void run() {
+        comparisons.both("readers: no write is lost", 0, pair -> races(pair, "page:count", "1"));
+        comparisons.both("readers: no removal is undone", 0, pair -> races(pair, "remove:x", "null"));
+        comparisons.both("readers: Spring's write at the end of a request stays", "[1, 2] []",
+                Readers::lateCall);
+        comparisons.both("readers: a part that is not serialisable removes nothing", "[]",
+                pair -> grows(pair, new Object()));
+        comparisons.both("readers: a part that is too large removes nothing", "[]",
+                pair -> grows(pair, "x".repeat(1_500_000)));
+        delayed("[2]", "badge:x:2");
+        delayed("[1, 2]", "add:x:2 again:x");
+        delayed("[1, 2]", "add:x:2 commit again:x");
+        delayed("text", "set:x:text");
+        delayed("null", "remove:x");
+        delayed("text", "remove:x commit set:x:text");
+        Probe.check("readers: a slow one hides no change in place", this::slowReader);
+        Probe.check("readers: guards leave the whole room to attributes", this::fullSession);
+        Probe.check("readers: saveChangesInPlace=false stores only calls", this::switchedOff);
+    }
+
+    private static Object races(Pair pair, String call, String expected) throws Exception {
+        Site site = pair.deploy();
+        site.addPage("count", (session, steps) -> {
+            Dated bean = (Dated) session.getAttribute("x");
+            bean.number++;
+            session.setAttribute("x", bean);
+        });
+        int lost = 0;
+        for (int race = 0; race < RACES; race++) {
+            Browser browser = site.browserWith("x", new Dated());
+            browser.run(B, "names");
+            Future<String> reader = browser.runInBackground(A, "get:x");
+            Probe.expect("", browser.run(B, call));
+            Probe.require(List.of("0", expected).contains(reader.get()), reader.get());
+            if (!browser.run(B, "get:x").equals(expected) || !browser.run(A, "get:x").equals(expected)) {
+                lost++;
+            }
+        }
+        return lost;
+    }
+
+    /** The change in place reaches the nodes last, although A has just found the object unchanged. */
+    private void delayed(String expected, String call) {
+        Probe.check("readers: a delayed change in place loses to " + call, () -> {
+            Relay relay = new Relay(ours.nodes.get(A));
+            relay.mode = Relay.Mode.GATE_AT_WRITES;
+            Site site = ours.deployWithRelayAt(A, relay);
+            Browser browser = site.browser();
+            browser.run(A, "create fill:large:5000 badge:x:1");
+            relay.gate.acquire();
+            Future<String> reader = browser.runInBackground(A, "add:x:stale");
+            Probe.await("A writes", relay.gate::hasQueuedThreads);
+            browser.run(B, call);
+            relay.gate.release();
+            Probe.expect("", reader.get());
+            Probe.expect(expected, browser.run(A, "get:x"));
+            Probe.expect(expected, browser.run(B, "get:x"));
+            site.restartManager(B);
+            Probe.expect(expected, browser.run(B, "get:x"));
+
+            browser.run(B, "badge:x:3");
+            browser.run(A, "add:x:4");
+            Probe.expect("[3, 4]", browser.run(B, "get:x"));
+        });
+    }
+
+    /** Spring sets a session bean again only if the session still has the same object. */
+    private static Object lateCall(Pair pair) throws Exception {
+        Site site = pair.deploy();
+        site.addPage("spring", (session, steps) -> {
+            Application.Badge bean = (Application.Badge) session.getAttribute("x");
+            steps.take("hold");
+            bean.items.add("2");
+            if (session.getAttribute("x") == bean) {
+                session.setAttribute("x", bean);
+            }
+        });
+        Browser browser = site.browser();
+        browser.run(A, "create badge:x:1");
+        site.takeEvents(A);
+        Future<String> writer = browser.runInBackground(A, "page:spring");
+        Comparisons.awaitHold(site, A);
+        browser.run(B, "add:x:shown");
+        browser.run(A, "names");
+        site.application(A).released.release();
+        Probe.expect("", writer.get());
+        List<String> events = site.takeEvents(A);
+        events.removeIf(event -> !event.contains("bound"));
+        return browser.run(B, "get:x") + " " + events;
+    }
+
+    @SuppressWarnings("unchecked")
+    private static Object grows(Pair pair, Object part) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browserWith("x", new ArrayList<>());
+        site.addPage("cache", (session, steps) -> ((List<Object>) session.getAttribute("x")).add(part));
+        Probe.expect("", browser.run(A, "page:cache"));
+        Probe.expect("1", browser.run(A, "poll:x"));
+        return browser.run(B, "get:x");
+    }
+
+    private void slowReader() throws Exception {
+        Site site = ours.deploy();
+        Browser browser = site.browser();
+        browser.run(A, "create badge:x:1");
+        Future<String> slow = browser.runInBackground(A, "get:x hold get:x");
+        Comparisons.awaitHold(site, A);
+        browser.run(B, "add:x:2");
+        browser.run(A, "add:x:3");
+        browser.run(B, "add:x:4 again:x");
+        browser.run(B, "add:x:5");
+        browser.run(A, "names");
+        site.application(A).released.release();
+        Probe.expect("[1] [1, 2, 3, 4, 5]", slow.get());
+    }
+
+    private void fullSession() throws Exception {
+        Browser browser = ours.deploy().browser();
+        browser.run(A, "create badge:x:1 badge:y:1");
+        browser.run(A, "fill:x:500000");
+        browser.run(B, "fill:y:700000");
+        // On a busy machine, a large write goes on without a slow node.
+        Probe.await("both arrive", () -> browser.run(A, "length:x length:y").equals("500000 700000"));
+    }
+
+    private void switchedOff() throws Exception {
+        Site site = ours.deploy(Pair.newPath(),
+                context -> Pair.configure(context, "saveChangesInPlace", false));
+        Browser browser = site.browser();
+        browser.run(A, "create badge:x:1");
+        browser.run(A, "add:x:2");
+        Probe.expect("[1] [1, 2]", browser.run(B, "get:x") + " " + browser.run(A, "get:x again:x"));
+        Probe.expect("[1, 2]", browser.run(B, "get:x"));
+    }
+}

@@ -1,0 +1,95 @@
+package replica.tomcat;
+
+import static replica.tomcat.SessionRecord.SERIALISED_NULL;
+
+import java.nio.ByteBuffer;
+import java.util.Arrays;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+
+/**
+ * Lets setAttribute and removeAttribute win over a change in place, in whichever order the nodes
+ * get the writes. This takes no lock, so it also holds across a partition.
+ *
+ * <p>Both kinds of writes go to the attribute's field, which earlier releases read. A call that
+ * replaces a mutable object also writes a {@link Fields#GUARD}. If a change in place is based on
+ * another version than that of the guard, each reader takes the guard's value instead.
+ */
+final class Precedence {
+    /** An application that keeps inventing names must not fill its sessions with guards. */
+    static final int REMOVALS_MAX = 100;
+
+    private static final int HEADER_BYTES = SERIALISED_NULL.length + Long.BYTES;
+
+    /** The version of each guard. */
+    private final Map<String, Long> versions = new HashMap<>();
+
+    /** The guards that overrule nothing so far. True stands for a removal. */
+    private final Map<String, Boolean> spare = new HashMap<>();
+
+    /** Corrects the fields that the node has sent. Returns the attributes with a new version. */
+    Set<String> resolve(Map<String, byte[]> fields) {
+        Set<String> renewed = new HashSet<>();
+        versions.keySet().retainAll(fields.keySet());
+        spare.clear();
+        for (String guard : List.copyOf(fields.keySet())) {
+            byte[] bytes = fields.get(guard);
+            if (!guard.startsWith(Fields.GUARD) || bytes.length < HEADER_BYTES) {
+                continue;
+            }
+            String field = Fields.ATTRIBUTE + Fields.nameIn(guard);
+            Long version = ByteBuffer.wrap(bytes).getLong(SERIALISED_NULL.length);
+            if (!version.equals(versions.put(guard, version))) {
+                renewed.add(field);
+            }
+            byte[] value = fields.get(field);
+            if (!StoredValue.isChangeInPlace(value) || StoredValue.baseIn(value) == version) {
+                spare.put(guard, bytes.length == HEADER_BYTES);
+            } else if (bytes.length == HEADER_BYTES) {
+                fields.remove(field);
+            } else {
+                fields.put(field, Arrays.copyOfRange(bytes, HEADER_BYTES, bytes.length));
+            }
+        }
+        return renewed;
+    }
+
+    byte[] markInPlace(String field, byte[] value) {
+        long base = versions.getOrDefault(Fields.GUARD + Fields.nameIn(field), 0L);
+        return StoredValue.withBase(value, base);
+    }
+
+    /** Adds a guard to a write if the call needs one. Without a value, the call is a removal. */
+    void guard(String field, boolean wasMutable, Map<String, byte[]> values) {
+        String guard = Fields.GUARD + Fields.nameIn(field);
+        if (field.startsWith(Fields.ATTRIBUTE) && (wasMutable || versions.containsKey(guard))) {
+            byte[] value = values.getOrDefault(field, new byte[0]);
+            long version = ThreadLocalRandom.current().nextLong();
+            ByteBuffer bytes = ByteBuffer.allocate(HEADER_BYTES + value.length);
+            values.put(guard, bytes.put(SERIALISED_NULL).putLong(version).put(value).array());
+            versions.put(guard, version);
+            spare.put(guard, value.length == 0);
+        }
+    }
+
+    /** The guards to delete when a session is full. */
+    Set<String> spareGuards() {
+        return spare.keySet();
+    }
+
+    /** Forgets the guards of removals if they are too many, and returns those to delete. */
+    Set<String> takeSurplus() {
+        Set<String> removals = new HashSet<>(spare.keySet());
+        removals.removeIf(guard -> !spare.get(guard));
+        if (removals.size() < REMOVALS_MAX) {
+            return Set.of();
+        }
+        spare.keySet().removeAll(removals);
+        versions.keySet().removeAll(removals);
+        return removals;
+    }
+}

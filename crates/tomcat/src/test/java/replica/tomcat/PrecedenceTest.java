@@ -1,0 +1,69 @@
+package replica.tomcat;
+
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Set;
+import org.junit.jupiter.api.Test;
+
+class PrecedenceTest {
+    private static final String CART = "attribute:cart";
+    private static final byte[] SET = StoredValue.withIdentity(new byte[] {1}, 7);
+    private static final byte[] CHANGED = StoredValue.withIdentity(new byte[] {2}, 7);
+
+    private final Map<String, byte[]> node = new HashMap<>();
+    private final Precedence writer = new Precedence();
+    private final Precedence reader = new Precedence();
+
+    private byte[] read() {
+        Map<String, byte[]> fields = new HashMap<>(node);
+        reader.resolve(fields);
+        return fields.get(CART);
+    }
+
+    @Test
+    void aChangeInPlaceCountsOnlyIfItHasSeenTheLastCall() {
+        node.put(CART, SET);
+        writer.guard(CART, true, node);
+        node.put(CART, reader.markInPlace(CART, CHANGED));
+        assertArrayEquals(SET, read());
+
+        node.put(CART, reader.markInPlace(CART, CHANGED));
+        assertTrue(StoredValue.areEqual(CHANGED, read()));
+    }
+
+    @Test
+    void aGuardThatUpholdsARemovalIsNeverSpare() {
+        writer.guard(CART, true, node);
+        node.put(CART, reader.markInPlace(CART, CHANGED));
+        assertNull(read());
+        assertEquals(Set.of(), reader.spareGuards());
+    }
+
+    @Test
+    void aWriteOfAnEarlierReleaseCounts() {
+        writer.guard(CART, true, node);
+        node.put(CART, SET);
+        assertArrayEquals(SET, read());
+    }
+
+    @Test
+    void anImmutableValueNeedsNoGuard() {
+        writer.guard(CART, false, node);
+        assertEquals(Map.of(), node);
+    }
+
+    @Test
+    void theGuardsOfRemovalsAreBounded() {
+        for (int name = 0; name < Precedence.REMOVALS_MAX; name++) {
+            assertEquals(Set.of(), writer.takeSurplus());
+            writer.guard(CART + name, true, node);
+        }
+        assertEquals(node.keySet(), writer.takeSurplus());
+        assertEquals(Set.of(), writer.takeSurplus());
+    }
+}
