@@ -71,6 +71,8 @@ public final class SessionService extends HttpServlet {
         tomcat.setConnector(connector);
         Context context = tomcat.addContext("", folder.toString());
         context.setDistributable(true);
+        // Java runs this file from its source, so the class path lacks Bean.
+        context.setParentClassLoader(Bean.class.getClassLoader());
         SimpleTcpCluster cluster = null;
         if (arguments[0].equals("replica")) {
             context.setManager(replicaManager(arguments[1]));
