@@ -111,9 +111,17 @@ for count in null 1 3; do
 done
 renders config.cluster.expect=2 'EXPECT, value: "2"'
 # With "refuse", a node does not start without it.
-renders config.cluster.without_majority=refuse 'EXPECT, value: "2"'
-renders "env[0].name=REPLICA__CLUSTER__WITHOUT_MAJORITY,env[0].value=refuse" 'EXPECT, value: "2"'
-omits config.cluster.without_majority=refuse,config.cluster.expect=3 'EXPECT, value: "2"'
+readonly REFUSE=config.cluster.without_majority=refuse
+for count in 1 3 6; do
+    renders "$REFUSE,replicas=$count" "EXPECT, value: \"$count\""
+done
+renders "env[0].name=REPLICA__CLUSTER__WITHOUT_MAJORITY,env[0].value=refuse" 'EXPECT, value: "3"'
+omits "$REFUSE,config.cluster.expect=2" 'EXPECT, value: "3"'
+omits "$REFUSE,replicas=0" "EXPECT"
+refuses "$REFUSE,replicas=null" "Set config.cluster.expect"
+renders "$REFUSE,replicas=null,config.cluster.expect=5" 'EXPECT, value: "5"'
+with "{replicas: '', env: [{name: REPLICA__CLUSTER__EXPECT, value: '5'}]}" --set="$REFUSE"
+lacks "EXPECT, value"
 renders "$SIDECAR" "unhealthyPodEvictionPolicy: IfHealthyBudget"
 
 with "{replicaCount: 5, fullnameOverride: shop, monitoring: {enabled: true}, image: shop:1}"
@@ -130,6 +138,15 @@ if helm template configs/helm --set=image.repository=registry:5000/shop 2>&1 | f
     fail "the chart accepts $values"
 fi
 has "image.tag is missing"
+for image in "image: {repository: shop, tag: 1.0}" "sidecar: {enabled: true, image: {repository: node, tag: 1.10}}"; do
+    if with "$image" 2>"$scratch/error" || ! grep -qF "in quotes" "$scratch/error"; then
+        fail "the chart does not ask for quotes in $image"
+    fi
+done
+with "image: {repository: shop, tag: '1.0'}"
+has "image: shop:1.0 "
+with "image: {repository: shop}" --set=image.tag=7
+has "image: shop:7 "
 
 with "initContainers: [{name: migrate}]"
 has "initContainers: - name: migrate containers:"
@@ -163,8 +180,17 @@ has "metadata.labels['topology.kubernetes.io/zone']"
 with "{zoneLabel: topology.kubernetes.io/zone, podLabels: {topology.kubernetes.io/zone: a}}" --kube-version=1.34.2
 has "metadata.labels['topology.kubernetes.io/zone']"
 
-with "{readinessProbe: {httpGet: {path: /api/health}}, livenessProbe: {exec: {command: [check]}}}"
+# A pod is ready only after its startup probe, so that probe can guard a rollout too.
+with "{readinessProbe: {tcpSocket: {port: http}}, startupProbe: {failureThreshold: 30}}"
+has "startupProbe: failureThreshold: 86400 httpGet: path: /health port: http"
+with "sidecar: {readinessProbe: {httpGet: {path: /live}}}" --set="$SIDECAR"
+has "startupProbe: failureThreshold: 86400 httpGet: path: /health port: health"
+with "readinessProbe: {periodSeconds: 5}"
 has "startupProbe: failureThreshold: 600 httpGet: path: /live port: http periodSeconds: 1"
+with "{readinessProbe: {httpGet: {path: /ready}}, startupProbe: {httpGet: {path: /alive}}}"
+has "startupProbe: failureThreshold: 600 httpGet: path: /alive"
+with "{readinessProbe: {httpGet: {path: /api/health}}, livenessProbe: {exec: {command: [check]}}}"
+has "startupProbe: failureThreshold: 86400 httpGet: path: /health port: http periodSeconds: 1"
 has "readinessProbe: httpGet: path: /api/health port: http periodSeconds: 2"
 has "livenessProbe: exec: command: - check failureThreshold: 6 timeoutSeconds: 5"
 with "{livenessProbe: {httpGet: {path: /health, port: http}}, sidecar: {startupProbe: {periodSeconds: 3}}}" --set="$SIDECAR"

@@ -26,9 +26,11 @@ resources:
 securityContext: {}
 # Mounts of `volumes` in its container.
 volumeMounts: []
-# Changes to its probes, such as {failureThreshold: 10} or {httpGet: {path: /api/health}}. If it embeds
-# the node, it has ten minutes to answer /live, and is ready by /health. Beside a sidecar, it is ready
-# when its port is open, and has no other probe.
+# Changes to its probes, such as {timeoutSeconds: 3}. If it embeds the node, it has ten minutes to answer
+# /live, and is ready by /health, which guards a rollout. If your readiness probe asks something else,
+# the startup probe waits for /health instead, for a day or more. If you replace both, your readiness
+# probe must report the health of the node. Beside a sidecar, the application is ready when its port is
+# open, and has no other probe.
 startupProbe: {}
 readinessProbe: {}
 livenessProbe: {}

@@ -28,6 +28,9 @@
     {{- fail "replicas and replicaCount differ. Remove one of them." }}
   {{- end }}
 {{- end }}
+{{- if and (include "replica.needsExpect" .) (not (include "replica.count" .)) }}
+  {{- fail "without_majority is \"refuse\", and the chart does not know the number of pods. Set config.cluster.expect to more than half of the most pods, and to no more than the fewest." }}
+{{- end }}
 
 {{- $taken := list 7001 }}
 {{- if $values.sidecar.enabled }}

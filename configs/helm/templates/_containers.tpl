@@ -102,8 +102,8 @@
     secretKeyRef: {name: {{ include "replica.secretName" . }}, key: retired, optional: true}
 - {name: REPLICA__CLUSTER__SEEDS, value: {{ include "replica.fullname" . }}-nodes}
 {{- if include "replica.needsExpect" . }}
-# cluster.without_majority = "refuse" requires it. Two are the majority of three pods.
-- {name: REPLICA__CLUSTER__EXPECT, value: "2"}
+# cluster.without_majority = "refuse" requires the number of pods.
+- {name: REPLICA__CLUSTER__EXPECT, value: {{ include "replica.count" . | quote }}}
 {{- end }}
 # In primary-backup, the copies of a session are then not all lost with one machine.
 - name: REPLICA__NODE__ZONE
@@ -124,9 +124,17 @@
 {{- $live := dict "path" "/live" "port" .port }}
 {{- $startup := dict "httpGet" $live "periodSeconds" 1 "failureThreshold" 600 }}
 {{- $readiness := dict "httpGet" (dict "path" "/health" "port" .port) "periodSeconds" 2 }}
-{{- $liveness := dict "httpGet" $live "timeoutSeconds" 5 "failureThreshold" 6 -}}
+{{- $liveness := dict "httpGet" $live "timeoutSeconds" 5 "failureThreshold" 6 }}
+{{- $startup = include "replica.probe" (list $startup .values.startupProbe) | fromYaml }}
+{{- $hasOwnReadiness := include "replica.replacesProbe" (list .values.readinessProbe "/health") }}
+{{- $hasOwnStartup := include "replica.replacesProbe" (list .values.startupProbe "/live") }}
+{{- if and $hasOwnReadiness (not $hasOwnStartup) }}
+{{- $startup = mergeOverwrite $startup (dict "httpGet" (dict "path" "/health") "failureThreshold" 86400) -}}
+# The readiness probe does not ask /health, so this probe holds a rollout back. A node may wait a day.
+{{- else -}}
 # Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
-startupProbe: {{- include "replica.probe" (list $startup .values.startupProbe) | nindent 2 }}
+{{- end }}
+startupProbe: {{- toYaml $startup | nindent 2 }}
 readinessProbe: {{- include "replica.probe" (list $readiness .values.readinessProbe) | nindent 2 }}
 # Never /health: a restart would lose the sessions of a node that is only cut off.
 livenessProbe: {{- include "replica.probe" (list $liveness .values.livenessProbe) | nindent 2 }}

@@ -47,12 +47,22 @@ cluster.expect: any number of pods can shrink to one, which would then never ser
 {{- define "replica.needsExpect" }}
 {{- $cluster := default dict (.Values.config).cluster }}
 {{- $policy := toString $cluster.without_majority }}
+{{- $hasExpect := $cluster.expect }}
 {{- range ternary .Values.sidecar.env .Values.env (eq .Values.sidecar.enabled true) }}
   {{- if eq .name "REPLICA__CLUSTER__WITHOUT_MAJORITY" }}
     {{- $policy = toString .value }}
+  {{- else if eq .name "REPLICA__CLUSTER__EXPECT" }}
+    {{- $hasExpect = true }}
   {{- end }}
 {{- end }}
-{{- if and (eq $policy "refuse") (not $cluster.expect) (ne (include "replica.count" .) "1") }}true{{ end }}
+{{- if and (eq $policy "refuse") (not $hasExpect) (ne (include "replica.count" .) "0") }}true{{ end }}
+{{- end }}
+
+{{/* Takes the changes to a probe and its default path. Not empty if the probe then asks something else. */}}
+{{- define "replica.replacesProbe" }}
+{{- $changes := default dict (first .) }}
+{{- $path := ($changes.httpGet).path | default (last .) }}
+{{- if or $changes.tcpSocket $changes.exec $changes.grpc (ne $path (last .)) }}true{{ end }}
 {{- end }}
 
 {{/* The number of pods; empty if an autoscaler decides. */}}
