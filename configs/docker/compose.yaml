@@ -12,10 +12,14 @@ services:
         RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
     environment:
       REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
-      # The name of this service resolves to all of its containers.
-      REPLICA__CLUSTER__SEEDS: "app"
+      # Not "app": on a network that projects share, that name lists the containers of all of them.
+      REPLICA__CLUSTER__SEEDS: &nodes "${COMPOSE_PROJECT_NAME:-app}-nodes"
       # Only to try it without HTTPS.
       #REPLICA__SESSION__COOKIE__SECURE: "false"
+    # Keep this entry if you add the network of a proxy.
+    networks:
+      default:
+        aliases: [*nodes]
     # Sessions may take half of it.
     mem_limit: 1g
     read_only: true
@@ -26,6 +30,8 @@ services:
   balancer:
     image: "${BALANCER_IMAGE:-haproxy:lts}"
     command: ["haproxy", "-f", "/etc/haproxy.cfg"]
+    environment:
+      NODES: *nodes
     volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
     ports: ["${LISTEN:-127.0.0.1:8080}:8080"]
     restart: unless-stopped

@@ -14,7 +14,8 @@ x-node: &node
   user: "65532:${APP_GROUP:?set it to the number of the group that your application runs in}"
   environment:
     REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
-    REPLICA__CLUSTER__SEEDS: "node1,node2"
+    # On a network that projects share, the name of a service lists the containers of all of them.
+    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-node1,${COMPOSE_PROJECT_NAME:-app}-node2"
     REPLICA__RESP__LISTEN: "unix:/run/replica/resp.sock"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
   # Sessions may take half of it.
@@ -33,8 +34,14 @@ x-socket: &socket
   driver_opts: {type: tmpfs, device: tmpfs, o: "uid=65532,mode=755"}
 
 services:
-  node1: {<<: *node, volumes: ["socket1:/run/replica"]}
-  node2: {<<: *node, volumes: ["socket2:/run/replica"]}
+  node1:
+    <<: *node
+    volumes: ["socket1:/run/replica"]
+    networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node1"]}}
+  node2:
+    <<: *node
+    volumes: ["socket2:/run/replica"]
+    networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node2"]}}
   app1: {<<: *app, volumes: ["socket1:/run/replica"], depends_on: [node1]}
   app2: {<<: *app, volumes: ["socket2:/run/replica"], depends_on: [node2]}
 

@@ -24,7 +24,8 @@ x-node: &node
   image: "${NODE_IMAGE:?set it to the image of replica-node}"
   environment:
     REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
-    REPLICA__CLUSTER__SEEDS: "pod1,pod2"
+    # On a network that projects share, the name of a service lists the containers of all of them.
+    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-pod1,${COMPOSE_PROJECT_NAME:-app}-pod2"
     REPLICA__RESP__LISTEN: "127.0.0.1:6379"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
   # Sessions may take half of it.
@@ -40,8 +41,8 @@ x-app: &app
 
 services:
   # `ports` and `networks` belong here.
-  pod1: *pod
-  pod2: *pod
+  pod1: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod1"]}}}
+  pod2: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod2"]}}}
   node1: {<<: *node, network_mode: "service:pod1"}
   node2: {<<: *node, network_mode: "service:pod2"}
   app1: {<<: *app, network_mode: "service:pod1", depends_on: [node1]}
