@@ -15,8 +15,6 @@ const CERTIFICATE_DAYS: u16 = 365;
 /// Maximum number of nodes that fit into the picture.
 const DEMO_NODES_MAX: u8 = 9;
 
-pub(crate) const DEFAULT_NODE: &str = "127.0.0.1:7001";
-
 pub(crate) const PROGRAM: &str = "replica-node";
 
 /// Replicated sessions for web services
@@ -73,15 +71,17 @@ pub(crate) enum Command {
 /// The node to connect to, and the operator's secret or certificate.
 #[derive(Debug, Args)]
 pub(crate) struct OperateArgs {
-    /// Address of the node (QUIC, UDP)
-    #[arg(long, global = true, value_name = "HOST:PORT", default_value = DEFAULT_NODE)]
-    pub(crate) node: String,
-    /// Folder that `cert operator` wrote. Default: the secret in REPLICA__CLUSTER__SECRET or
-    /// REPLICA__CLUSTER__SECRET_FILE, else the folder "operator"
+    /// Address of the node (QUIC, UDP). Default: node.listen of the configuration, else
+    /// 127.0.0.1:7001
+    #[arg(long, global = true, value_name = "HOST:PORT")]
+    pub(crate) node: Option<String>,
+    /// Folder that `cert operator` wrote. Default: the secret of the configuration, such as
+    /// REPLICA__CLUSTER__SECRET, else the folder "operator"
     #[arg(long = "as", global = true, value_name = "DIR")]
     pub(crate) certificate: Option<PathBuf>,
-    /// Configuration file with the secret of the cluster, or of a node that runs alone
-    #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
+    /// Configuration file of the node; variables override it. Default: node.toml if it exists, else
+    /// only the variables
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Cluster name, to check that the certificate belongs to it
     #[arg(long, global = true, value_name = "NAME")]

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use replica::Config;
-use replica::config::{Copies, copies, operator_from_env};
+use replica::config::{Copies, copies, operator_from, operator_from_env};
 use replica::operate::{Request, read_answer};
 use serde_json::Value;
 use tokio::runtime::Builder;
@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use transport::{ClusterName, OperatorIdentity, TlsPaths};
 
 use crate::cli::{ModeArgs, OperateArgs};
+use crate::run::Source;
 use crate::{Result, print_line, runtime};
 use connection::Operator;
 pub(crate) use drain::drain;
@@ -36,16 +37,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Where the certificate of an operator is, unless `--as` names another folder.
 const OPERATOR_FOLDER: &str = "operator";
 
-async fn connect(args: &OperateArgs, address: &str) -> Result<Operator> {
-    Operator::connect(args, address).await
+async fn connect(args: &OperateArgs) -> Result<Operator> {
+    Operator::connect(args).await
 }
 
 /// Connects to a voter, because only voters change the cluster: the given node, or a voter that it
 /// knows.
 async fn connect_to_voter(args: &OperateArgs) -> Result<Operator> {
-    let named = connect(args, &args.node).await?;
+    let named = connect(args).await?;
     for address in voters_to_try(&ask(&named, &Request::Status).await?) {
-        if let Ok(voter) = connect(args, &address).await {
+        if let Ok(voter) = Operator::connect_at(args, &address).await {
             named.close().await;
             return Ok(voter);
         }
@@ -105,7 +106,14 @@ fn identity(args: &OperateArgs) -> Result<OperatorIdentity> {
     let from_secret = match (&args.certificate, &args.config) {
         (Some(_), _) => None,
         (None, Some(file)) => Config::load(file)?.operator_identity()?,
-        (None, None) => operator_from_env()?,
+        (None, None) => match operator_from(Source::of(None).file()) {
+            // A file that happens to lie here must not stop a command for another node.
+            Err(error) if args.node.is_some() => match operator_from_env()? {
+                None if !Path::new(OPERATOR_FOLDER).exists() => return Err(error.into()),
+                from_env => from_env,
+            },
+            from_file => from_file?,
+        },
     };
     let Some(identity) = from_secret else {
         let folder = args.certificate.as_deref().unwrap_or_else(|| Path::new(OPERATOR_FOLDER));
@@ -162,7 +170,7 @@ fn run(
 
 /// `status`
 pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode> {
-    run(connect(args, &args.node), async |operator| {
+    run(connect(args), async |operator| {
         let status = ask(operator, &Request::Status).await?;
         print_line(&if args.json { status.to_string() } else { status_text(&status) });
         Ok(ExitCode::SUCCESS)

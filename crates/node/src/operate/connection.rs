@@ -6,15 +6,15 @@ use std::path::Path;
 use axum::body::Bytes;
 use parking_lot::Mutex;
 use replica::Config;
-use replica::config::{RespAddress, operator_from_env};
+use replica::config::{RespAddress, node_for_operator, operator_from_env};
 use replica::operate::{Request, read_answer};
 use resp_server::OperatorConnection;
 use transport::{Limits, NodeName};
 
 use super::{OPERATOR_FOLDER, identity};
 use crate::Result;
-use crate::cert::NODE_CONFIG;
-use crate::cli::{DEFAULT_NODE, OperateArgs};
+use crate::cli::OperateArgs;
+use crate::run::Source;
 
 /// Where the manual starts a node that runs alone.
 const USUAL_REDIS_PORT: u16 = 6379;
@@ -26,16 +26,22 @@ pub(super) enum Operator {
 }
 
 impl Operator {
-    pub(super) async fn connect(args: &OperateArgs, address: &str) -> Result<Self> {
-        if names_no_cluster(args)? {
-            let default = Path::new(NODE_CONFIG);
-            let file = args.config.as_deref().or_else(|| default.exists().then_some(default));
-            if let Some(config) = Config::load_if_alone(file)?
+    /// Connects to `--node`, or else to the node that the configuration describes.
+    pub(super) async fn connect(args: &OperateArgs) -> Result<Self> {
+        if let Some(address) = &args.node {
+            return Self::connect_at(args, address).await;
+        }
+        let source = Source::of(args.config.as_deref());
+        // A command that names a cluster or credentials must never reach a node that runs alone.
+        if args.certificate.is_none() && args.cluster.is_none() {
+            if let Some(config) = Config::load_if_alone(source.file())?
                 && let Some(port) = &config.resp().listen
             {
                 return Self::connect_to_port(port, config.resp_password()?.as_deref());
             }
-            if args.config.is_none()
+            if source.file().is_none()
+                && operator_from_env()?.is_none()
+                && !Path::new(OPERATOR_FOLDER).exists()
                 && let Err(without_certificate) = identity(args)
             {
                 let port =
@@ -49,6 +55,10 @@ impl Operator {
                 });
             }
         }
+        Self::connect_to_described(args, source).await
+    }
+
+    pub(super) async fn connect_at(args: &OperateArgs, address: &str) -> Result<Self> {
         let identity = identity(args)?;
         Ok(Self::Quic(transport::Operator::connect(&identity, address, &Limits::default()).await?))
     }
@@ -78,6 +88,31 @@ impl Operator {
         }
     }
 
+    async fn connect_to_described(args: &OperateArgs, source: Source<'_>) -> Result<Self> {
+        let node = node_for_operator(source.file())?;
+        let mut address = node.listen;
+        if address.port() == 0 {
+            return Err(format!("node.listen has no fixed port in {source}; add --node").into());
+        }
+        if address.ip().is_unspecified() {
+            // "[::]" includes IPv4, and a container may have no IPv6.
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let operator = Self::connect_at(args, &address.to_string()).await?;
+        let found = operator.node().clone();
+        if let Some(name) = node.name
+            && name != found
+        {
+            operator.close().await;
+            return Err(format!(
+                "{source} describes {name}, but {found} answers at {address}; run this command on \
+                 the machine of {name}, or add --node"
+            )
+            .into());
+        }
+        Ok(operator)
+    }
+
     fn connect_to_port(port: &RespAddress, password: Option<&str>) -> Result<Self> {
         let explain = |problem| {
             format!(
@@ -91,13 +126,4 @@ impl Operator {
         let name = status["name"].as_str().unwrap_or_default().parse()?;
         Ok(Self::RedisPort(name, Mutex::new(connection)))
     }
-}
-
-/// A command that names a node, a cluster or credentials must never reach another node instead.
-fn names_no_cluster(args: &OperateArgs) -> Result<bool> {
-    Ok(args.node == DEFAULT_NODE
-        && args.certificate.is_none()
-        && args.cluster.is_none()
-        && (args.config.is_some()
-            || (operator_from_env()?.is_none() && !Path::new(OPERATOR_FOLDER).exists())))
 }

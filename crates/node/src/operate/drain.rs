@@ -17,7 +17,7 @@ const TRANSITION_WAIT: Duration = Duration::from_secs(60);
 
 /// `drain`
 pub(crate) fn drain(args: &DrainArgs) -> Result<ExitCode> {
-    run(connect(&args.operate, &args.operate.node), async |operator| {
+    run(connect(&args.operate), async |operator| {
         let node = operator.node();
         let status = ask(operator, &Request::Status).await?;
         if args.check {

@@ -24,7 +24,7 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
     let open = async {
         match command {
             Some(MembersCommand::Remove { .. }) => connect_to_voter(args).await,
-            Some(MembersCommand::Recover { .. }) | None => connect(args, &args.node).await,
+            Some(MembersCommand::Recover { .. }) | None => connect(args).await,
         }
     };
     run(open, async |operator| {
@@ -120,7 +120,7 @@ async fn visit(
     member: &Value,
     epoch: Option<u64>,
 ) -> Result<(Operator, Value)> {
-    let operator = connect(args, &text(&member["address"])).await?;
+    let operator = Operator::connect_at(args, &text(&member["address"])).await?;
     let status = await_epoch(&operator, epoch).await?;
     Ok((operator, status))
 }

@@ -12,7 +12,7 @@ use crate::{Result, print_line};
 
 /// `restore`
 pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
-    run(connect(&args.operate, &args.operate.node), async |operator| {
+    run(connect(&args.operate), async |operator| {
         let mut status = ask(operator, &Request::Status).await?;
         // Until the node has found the others, all their logs seem to be missing.
         if !is_member(&status) {

@@ -30,7 +30,7 @@ pub(crate) fn sessions(args: &OperateArgs, command: &SessionsCommand) -> Result<
     let has_input =
         matches!(command, SessionsCommand::Explain | SessionsCommand::Ended { user: None, .. });
     let cookies = if has_input { read_input()? } else { String::new() };
-    run(connect(args, &args.node), async |operator| {
+    run(connect(args), async |operator| {
         match command {
             SessionsCommand::List(UserArgs { keys: Some(prefix), .. }) => {
                 keys::list(args, operator, prefix).await?;

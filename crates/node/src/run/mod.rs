@@ -26,7 +26,8 @@ pub(crate) use app::HTTP_PORT;
 pub(crate) use check::check;
 pub(crate) use move_keys::{MoveBackArgs, MoveInArgs, move_back, move_in};
 use resp::RespPort;
-use source::{Loaded, Source};
+use source::Loaded;
+pub(crate) use source::Source;
 
 /// Timeout of `health`. Container runtimes wait longer by default.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);

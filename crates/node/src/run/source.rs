@@ -10,7 +10,7 @@ use crate::cert::NODE_CONFIG;
 
 /// `Display` names it in messages.
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
+pub(crate) enum Source<'a> {
     /// A file, which variables override.
     File(&'a Path),
     Environment,
@@ -18,18 +18,22 @@ pub(super) enum Source<'a> {
 
 impl<'a> Source<'a> {
     /// `given` is the argument of `--config`.
-    pub(super) fn of(given: Option<&'a Path>) -> Self {
+    pub(crate) fn of(given: Option<&'a Path>) -> Self {
         let default = Path::new(NODE_CONFIG);
         // A file that exists but cannot be read must cause an error, also a dangling link.
         let found = || default.symlink_metadata().is_ok().then_some(default);
         given.or_else(found).map_or(Self::Environment, Self::File)
     }
 
-    pub(super) fn load(self) -> Result<Loaded, ConfigError> {
-        let path = match self {
+    pub(crate) const fn file(self) -> Option<&'a Path> {
+        match self {
             Self::File(path) => Some(path),
             Self::Environment => None,
-        };
+        }
+    }
+
+    pub(super) fn load(self) -> Result<Loaded, ConfigError> {
+        let path = self.file();
         if let Some(config) = Config::load_if_alone(path)? {
             return Ok(Loaded { config, is_alone: true });
         }

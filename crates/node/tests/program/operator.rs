@@ -1,9 +1,11 @@
 //! The operator commands.
 
-use test_support::process::Process;
+use test_support::ports::free_udp_ports;
+use test_support::process::{self, Process};
 use test_support::program::ready_field;
 
-use super::support::{Cluster, run_ok};
+use super::secret::{new_secret, node};
+use super::support::{Cluster, edit, exit_code, program, refused, run_ok, start, wait_until_ready};
 
 /// A running node, and the arguments with which an operator reaches it.
 fn node_with_operator(cluster: &Cluster) -> (Process, [String; 4]) {
@@ -41,4 +43,54 @@ fn a_mode_that_needs_more_nodes_is_reported() {
         "replication.backups = 5, but there are only enough nodes for 0: start more",
     )
     .unwrap();
+}
+
+#[test]
+fn drain_stops_only_the_node_that_its_file_describes() {
+    let cluster = Cluster::new(2);
+    let mut n2 = Process::start(&mut cluster.node("n2")).unwrap();
+    let (_n1, _) = node_with_operator(&cluster);
+    wait_until_ready(&n2);
+    let operate = |name: &str, node: &str| {
+        let mut command = program([name, "--as"]);
+        command.arg(cluster.path("operator")).arg("--config").arg(cluster.config(node));
+        command
+    };
+    process::run(&mut operate("drain", "n2")).unwrap();
+    assert_eq!(exit_code(&mut n2), Some(0));
+
+    // The file of a node on another machine may have the same `node.listen`.
+    edit(&cluster.config("n1"), "name = \"n1\"", "name = \"n3\"");
+    let refusal = refused(operate("drain", "n1").arg("--accept-loss"));
+    assert!(refusal.contains("describes n3, but n1 answers"), "{refusal}");
+    let refusal = refused(operate("status", "n1").env("REPLICA__NODE__LISTEN", "127.0.0.1:0"));
+    assert!(refusal.contains("no fixed port"), "{refusal}");
+}
+
+#[test]
+fn a_command_reads_the_variables_and_the_file_beside_it() {
+    let secret = new_secret();
+    let address = free_udp_ports(1).unwrap()[0];
+    let _node = start(&mut node(&secret, &[address], address));
+    let folder = tempfile::tempdir().unwrap();
+    let status = || {
+        let mut command = program(["status"]);
+        command.current_dir(&folder);
+        command
+    };
+    let with_secret = [("REPLICA__CLUSTER__SECRET", &secret)];
+    process::run(status().envs(with_secret).env("REPLICA__NODE__LISTEN", address.to_string()))
+        .unwrap();
+
+    let file = folder.path().join("node.toml");
+    let settings = format!("node.listen = '[::]:{}'\ncluster.secret = '{secret}'", address.port());
+    std::fs::write(&file, settings).unwrap();
+    let with_node = ["--node", &address.to_string()];
+    process::run(&mut status()).unwrap();
+    process::run(status().args(with_node)).unwrap();
+
+    std::fs::write(&file, "[node").unwrap();
+    assert!(refused(status().envs(with_secret)).contains("node.toml"));
+    assert!(refused(status().args(with_node)).contains("node.toml"));
+    process::run(status().envs(with_secret).args(with_node)).unwrap();
 }

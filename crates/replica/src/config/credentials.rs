@@ -2,6 +2,7 @@
 //! Problems are reported like all others, at the key to correct.
 
 use std::fmt::Display;
+use std::path::Path;
 
 use protocol::Copies;
 use session::TokenKeys;
@@ -12,9 +13,9 @@ use super::check::Checker;
 use super::cluster::{self, check_own_member};
 use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
-use super::source::Layers;
+use super::source::{Layers, Text};
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, WithoutMajority, host, node};
+use super::{Config, NodeSection, WithoutMajority, host, node};
 
 const TLS_CERT: &str = "tls.cert";
 
@@ -145,7 +146,15 @@ impl Config {
 /// # Errors
 /// The secret or the name of the cluster is invalid.
 pub fn operator_from_env() -> Result<Option<OperatorIdentity>, ConfigError> {
-    let layers = Layers::new(&[], std::env::vars_os())?;
+    operator_from(None)
+}
+
+/// The same with a file, which the environment overrides.
+///
+/// # Errors
+/// Also if the file cannot be read.
+pub fn operator_from(file: Option<&Path>) -> Result<Option<OperatorIdentity>, ConfigError> {
+    let layers = read_layers(file)?;
     let mut checker = Checker::new(&layers);
     if !secret::is_set(&checker) {
         return Ok(None);
@@ -153,6 +162,22 @@ pub fn operator_from_env() -> Result<Option<OperatorIdentity>, ConfigError> {
     let found = secret::read(&mut checker).zip(cluster::name(&mut checker));
     ConfigError::check(checker.into_problems())?;
     found.map(|(secrets, cluster)| operator(&secrets, &cluster, &layers)).transpose()
+}
+
+/// Reads only `[node]`, because the shell of an operator may lack other variables of the node.
+///
+/// # Errors
+/// The file cannot be read, or that section is invalid.
+pub fn node_for_operator(file: Option<&Path>) -> Result<NodeSection, ConfigError> {
+    let layers = read_layers(file)?;
+    let mut checker = Checker::new(&layers);
+    let node = node::read(&mut checker);
+    ConfigError::check(checker.into_problems())?;
+    Ok(node)
+}
+
+fn read_layers(file: Option<&Path>) -> Result<Layers, ConfigError> {
+    Layers::new(file.map(Text::read).transpose()?.as_slice(), std::env::vars_os())
 }
 
 fn operator(

@@ -61,6 +61,8 @@ pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
 #[doc(hidden)]
 pub use credentials::operator_from_env;
+#[doc(hidden)]
+pub use credentials::{node_for_operator, operator_from};
 pub use data_dir_error::{Corruption, OpenStoreError};
 #[doc(hidden)]
 pub use effective::EffectiveSetting;
