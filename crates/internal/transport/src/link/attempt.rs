@@ -89,14 +89,8 @@ impl Attempt {
 
     /// Dials the peer at the `nth` of its resolved addresses.
     pub(crate) async fn dial(self, address: String, nth: usize) -> Result<Candidate, AttemptError> {
-        let limit = self.shared.limits.connect_timeout;
-        // A slow name server must not delay the attempt.
-        let remote = match timeout(limit, self.resolve(&address, nth)).await {
-            Ok(remote) => remote?,
-            Err(elapsed) => {
-                return Err(AttemptError::Resolve { address, source: elapsed.into() });
-            }
-        };
+        // The resolver has time limits of its own, and a late answer is better than none.
+        let remote = self.resolve(&address, nth).await?;
         self.peer.record_host(Side::Client, remote.ip());
         self.dial_remote(remote).await
     }

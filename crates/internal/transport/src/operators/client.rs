@@ -134,7 +134,7 @@ pub struct Operator {
 impl Operator {
     /// Connects to the node at `host:port`, which can be any node of the operator's cluster. If the
     /// host name has several addresses, it tries them in parallel and uses the first one that
-    /// answers. Only the time limits in `limits` apply. Resolving the name and connecting may each
+    /// answers. Only the time limits in `limits` apply. After the lookup of the name, connecting may
     /// take [`Limits::connect_timeout`].
     ///
     /// # Errors
@@ -149,7 +149,7 @@ impl Operator {
     ) -> Result<Self, OperatorError> {
         let config = tls::operator(identity, limits).map_err(TlsError::from)?;
         let mut attempts = JoinSet::new();
-        for remote in resolve(address, limits).await? {
+        for remote in resolve(address).await? {
             let (config, cluster) = (config.clone(), identity.cluster().clone());
             let limits = limits.clone();
             attempts.spawn(async move { Self::dial(config, remote, &cluster, &limits).await });
@@ -290,11 +290,9 @@ fn is_more_specific(error: &OperatorError, than: Option<&OperatorError>) -> bool
     than.is_none_or(|than| is_silence(than) && !is_silence(error))
 }
 
-async fn resolve(address: &str, limits: &Limits) -> Result<Vec<SocketAddr>, OperatorError> {
+async fn resolve(address: &str) -> Result<Vec<SocketAddr>, OperatorError> {
     let failed = |source| OperatorError::Resolve { address: address.to_owned(), source };
-    // A slow name server must not delay the operator.
-    let found = timeout(limits.connect_timeout, tokio::net::lookup_host(address)).await;
-    let found = found.map_err(|elapsed| failed(elapsed.into()))?.map_err(failed)?;
+    let found = tokio::net::lookup_host(address).await.map_err(failed)?;
     Ok(addresses_to_try(found))
 }
 
