@@ -20,7 +20,7 @@ use tracing::info;
 use virtual_os::{DiskImage, Machine};
 
 use crate::name_server::{DNS_NAME, Entry, NameServer};
-use crate::network::{LOOPBACK, Network, ROUTED, address_of, both_ways};
+use crate::network::{LOOPBACK, Network, PUBLIC, ROUTED, address_of, both_ways};
 use crate::process::{App, Process};
 
 pub(crate) use crate::name_server::Listing;
@@ -112,6 +112,8 @@ pub(crate) struct Cluster {
     pub(crate) seed: u64,
     pub(crate) network: &'static Network,
     pub(crate) dns_lag: Mutex<Duration>,
+    /// The network between the nodes comes up this long after the start of each, like a VPN.
+    pub(crate) network_delay: Mutex<Duration>,
     pub(crate) name_server: Mutex<NameServer>,
     /// See [`listen_on_all_addresses`](Self::listen_on_all_addresses).
     listens_on_all: AtomicBool,
@@ -129,6 +131,7 @@ impl Cluster {
             listens_on_all: AtomicBool::new(false),
             network: Network::start(),
             dns_lag: Mutex::default(),
+            network_delay: Mutex::default(),
             settings: Mutex::default(),
             hosts: Mutex::default(),
         };
@@ -161,7 +164,7 @@ impl Cluster {
 
     /// Brings DNS up to date with the readiness of the nodes, and with the time.
     pub(crate) fn refresh_names(&self) {
-        if self.name_server.lock().listing == Listing::Ready {
+        if matches!(self.name_server.lock().listing, Listing::Ready | Listing::ReadyOrFailure) {
             for node in self.running() {
                 let is_ready = self.is_ready(node);
                 self.host(node, |host| host.has_passed_probe = is_ready);
@@ -240,12 +243,15 @@ impl Cluster {
         settings.extend(self.host(node, |host| host.settings.clone()));
         settings.retain(|_, value| value != UNSET);
         let toml: String = settings.into_iter().map(line).collect();
+        let network_delay = *self.network_delay.lock();
+        self.network.keep_offline(node, network_delay);
         self.host(node, |host| {
             ensure!(host.process.is_none(), "{name} is running");
             host.starts += 1;
             let folder = PathBuf::from(format!("{name}.{}", host.starts));
             let machine = Machine::new(&name);
             machine.set_address(address.ip());
+            machine.set_early_source(address_of(PUBLIC, node, host.moves).ip(), network_delay);
             machine.mount(&folder, &host.disk)?;
             let config = Config::from_toml(&toml, folder)?;
             // Inside the process, a missing file would end the whole run.

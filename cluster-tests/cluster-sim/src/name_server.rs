@@ -18,6 +18,8 @@ pub(crate) enum Listing {
     Nobody,
     /// The nodes that have passed their last probe, as in Swarm, ECS and Consul.
     Ready,
+    /// The same, but without such a node the lookup fails, as on an internal network of Swarm.
+    ReadyOrFailure,
     /// Each node has its [`own_name`], as in Compose. The name of a stopped node is unknown.
     OwnNames,
     /// The same, but the lookup of a stopped node fails, as under systemd-resolved.
@@ -53,7 +55,7 @@ impl NameServer {
                 Listing::All => entry.is_running,
                 Listing::Oldest => entry.is_running && addresses.is_empty(),
                 Listing::Nobody => false,
-                Listing::Ready => entry.is_ready,
+                Listing::Ready | Listing::ReadyOrFailure => entry.is_ready,
                 Listing::OwnNames | Listing::OwnNamesOrFailure => {
                     self.publish_own_name(entry, lag);
                     false
@@ -65,7 +67,11 @@ impl NameServer {
         }
         self.ended.retain(|ip, at| now() - *at < self.stale_for && !addresses.contains(ip));
         addresses.extend(self.ended.keys());
-        dns::publish(DNS_NAME, addresses, lag);
+        if addresses.is_empty() && self.listing == Listing::ReadyOrFailure {
+            dns::fail(DNS_NAME);
+        } else {
+            dns::publish(DNS_NAME, addresses, lag);
+        }
     }
 
     fn publish_own_name(&self, entry: &Entry, lag: Duration) {

@@ -270,7 +270,7 @@ unsafe extern "C" fn getaddrinfo(
         let Some(thread) = Thread::current().filter(|_| !name.is_null()) else {
             return real(name, service, hints, list);
         };
-        thread.sleep(dns::QUERY_TIME);
+        thread.sleep(dns::query_time());
         let Some(addresses) = dns::resolve(&CStr::from_ptr(name).to_string_lossy()) else {
             return libc::EAI_AGAIN;
         };
@@ -289,7 +289,7 @@ unsafe extern "C" fn getaddrinfo(
 // --- routes ---
 
 fn own_address() -> Option<IpAddr> {
-    Machine::current()?.address()
+    Machine::current()?.route_source()
 }
 
 /// On a machine with an address, the socket of the system stays unconnected.

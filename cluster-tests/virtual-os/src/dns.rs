@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use crate::{lock, now};
 
-/// How long a query takes.
-pub(crate) const QUERY_TIME: Duration = Duration::from_millis(1);
+static QUERY_TIME: Mutex<Duration> = Mutex::new(Duration::from_millis(1));
 
 static RECORDS: Mutex<Vec<Record>> = Mutex::new(Vec::new());
 
@@ -35,6 +34,15 @@ pub fn fail(name: &str) {
 /// While the name server is down, every query ends with a temporary failure.
 pub fn set_down(is_down: bool) {
     IS_DOWN.store(is_down, Relaxed);
+}
+
+/// Every query takes this long from now on.
+pub fn set_query_time(time: Duration) {
+    *lock(&QUERY_TIME) = time;
+}
+
+pub(crate) fn query_time() -> Duration {
+    *lock(&QUERY_TIME)
 }
 
 /// `None` if the query fails, and no address if there is no such name.

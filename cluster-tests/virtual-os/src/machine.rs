@@ -26,6 +26,8 @@ thread_local! {
 pub struct Machine {
     name: String,
     address: OnceLock<IpAddr>,
+    /// Another source of its routes, and until when.
+    early_source: OnceLock<(IpAddr, Duration)>,
     pub(crate) boot: AtomicU64,
     is_paused: AtomicBool,
     wall_ahead_ms: AtomicI64,
@@ -51,7 +53,7 @@ impl Machine {
         &self.name
     }
 
-    /// Gives the machine its only address: the source of its route to everywhere.
+    /// Gives the machine its address: the source of its route to everywhere.
     pub fn set_address(&self, address: IpAddr) {
         self.address.set(address).expect("a machine has one address");
     }
@@ -59,6 +61,18 @@ impl Machine {
     /// `None` until it is set.
     pub fn address(&self) -> Option<IpAddr> {
         self.address.get().copied()
+    }
+
+    /// For this time its routes have another source, as before a VPN is up.
+    pub fn set_early_source(&self, source: IpAddr, time: Duration) {
+        self.early_source.set((source, now() + time)).expect("a machine boots once");
+    }
+
+    pub(crate) fn route_source(&self) -> Option<IpAddr> {
+        match self.early_source.get() {
+            Some((source, until)) if now() < *until => Some(*source),
+            Some(_) | None => self.address(),
+        }
     }
 
     /// Starts a thread on this machine. The threads that it starts are on this machine too.

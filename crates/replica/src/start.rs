@@ -231,7 +231,7 @@ fn local_node(
     let bound = driver.endpoint.local_addr();
     let address = match (&node.advertise, host) {
         (Some(advertise), _) => advertise.to_string(),
-        (None, Some(OwnHost::Routed(host) | OwnHost::Guessed(host))) => {
+        (None, Some(OwnHost::Listed(host) | OwnHost::Guessed(host))) => {
             format!("{host}:{}", bound.port())
         }
         (None, None) => bound.to_string(),
@@ -243,6 +243,7 @@ fn local_node(
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start: driver.peers.hello().incarnation.0,
         foreign_log_expires,
+        resumes_alone: driver.log.as_ref().is_some_and(|log| log.resumes_alone()),
     }
 }
 

@@ -1,5 +1,7 @@
 //! What an operator sees of a deployment, from outside.
 
+use std::net::SocketAddr;
+
 use anyhow::{Result, ensure};
 use replica::RiskKind;
 use test_support::addresses::Nodes as _;
@@ -18,6 +20,11 @@ pub(super) fn is_serving(cluster: &Cluster) -> bool {
         }
     }
     false
+}
+
+/// True if `/health` of every node names this address.
+pub(super) fn is_reported(cluster: &Cluster, address: SocketAddr) -> bool {
+    cluster.healths().iter().all(|(_, health)| health.contains(&address.to_string()))
 }
 
 /// Fails unless the running nodes are one cluster, without an alert and with their right addresses.

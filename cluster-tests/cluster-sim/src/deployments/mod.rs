@@ -10,16 +10,21 @@
 mod checks;
 mod setup;
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use replica::Config;
+use replica::config::generate_secret;
 use test_support::addresses::Nodes as _;
 use tracing::info;
-use virtual_os::dns;
+use virtual_os::{Machine, dns};
 
 use crate::cluster::{Cluster, End};
 use crate::orchestrator::{Orchestrator, Revision, Strategy};
+use crate::process::Process;
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use setup::{NODES_MAX, Seeds, Setup};
 
@@ -54,8 +59,11 @@ enum Event {
     QuickReplacement,
     /// An autoscaler adds a machine, and later kills it.
     ExtraMachineDies,
+    /// Another cluster gets the address of a retired seed. Later all nodes restart.
+    StrangerAtSeed,
 }
 
+/// The events that can happen to any deployment.
 const EVENTS: [Event; 7] = [
     Event::Rollout,
     Event::ScaleToOne,
@@ -78,6 +86,10 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
             events.insert(0, earlier);
         }
     }
+    // Two nodes must be left to outnumber the stranger.
+    if setup.nodes >= 3 && setup.seeds.can_list_stranger() && fastrand::bool() {
+        events.insert(0, Event::StrangerAtSeed);
+    }
     info!("{events:?}, {setup:?}");
     operate(cluster, setup, &events).with_context(|| format!("{events:?}, {setup:?}"))
 }
@@ -94,6 +106,18 @@ fn operate(cluster: &Cluster, setup: Setup, events: &[Event]) -> Result<()> {
         deployment.go_through(event).with_context(|| format!("in {event:?}"))?;
     }
     deployment.await_quiet().context("in the end")
+}
+
+/// Starts a cluster of one node, with a secret of its own.
+fn start_stranger(address: SocketAddr) -> Result<Arc<Process>> {
+    let toml = format!(
+        "node.listen = '{address}'\nnode.name = 'staging'\nlimits.memory = '1GiB'\n\
+         cluster.seeds = []\ncluster.secret = '{}'",
+        generate_secret()
+    );
+    let machine = Machine::new("staging");
+    machine.set_address(address.ip());
+    Ok(Process::start(machine, Config::from_toml(&toml, "")?))
 }
 
 struct Deployment<'a> {
@@ -142,6 +166,7 @@ impl Deployment<'_> {
                 self.await_service()?;
             }
             Event::ExtraMachineDies => self.lose_extra_machine()?,
+            Event::StrangerAtSeed => self.restart_beside_stranger()?,
         }
         self.make_whole()?;
         for node in self.cluster.running() {
@@ -207,6 +232,32 @@ impl Deployment<'_> {
         let extra = self.cluster.running()[self.size];
         self.end(&[extra], End::PowerLoss)?;
         self.await_service()
+    }
+
+    fn restart_beside_stranger(&mut self) -> Result<()> {
+        let cluster = self.cluster;
+        let mut nodes = cluster.running();
+        let retired = nodes.remove(0);
+        let address = cluster.address(retired);
+        self.keep_dead_in_dns();
+        self.end(&[retired], End::Sigterm)?;
+        let stranger = start_stranger(address)?;
+        let limit = self.alerts_end_within();
+        let is_reported =
+            self.orchestrator.serve(limit, || checks::is_reported(cluster, address))?;
+        ensure!(is_reported, "the stranger is not reported: {:?}", cluster.healths());
+
+        if !self.setup.has_disks {
+            self.orchestrator.visitors.allow_loss();
+        }
+        self.orchestrator.delete(&nodes, End::Sigterm)?;
+        for node in nodes {
+            self.orchestrator.start(node, Revision::FIRST)?;
+        }
+        self.await_service()?;
+        stranger.kill();
+        cluster.network.close_port(address);
+        Ok(())
     }
 
     fn end(&mut self, nodes: &[usize], end: End) -> Result<()> {

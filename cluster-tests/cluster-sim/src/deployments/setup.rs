@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use virtual_os::dns;
 
 use crate::cluster::{Cluster, Listing, RETURN_WITHIN};
 use crate::name_server::own_name;
@@ -16,6 +17,9 @@ const STATEFUL_SET: &str = include_str!("../../../../configs/kubernetes/stateful
 
 /// The default of `cluster.return_within`.
 const DEFAULT_RETURN_WITHIN: Duration = Duration::from_secs(120);
+
+/// glibc asks the second name server after 5 s without an answer from the first.
+const SLOW_LOOKUP: Duration = Duration::from_millis(5_010);
 
 pub(super) const NODES_MAX: usize = 5;
 
@@ -34,7 +38,7 @@ pub(super) enum Seeds {
     CompleteDns,
     /// The same, with the `cluster.expect` that the chart sets.
     Chart,
-    /// One name that lists the nodes that are ready.
+    /// One name that lists the nodes that are ready. Without any, it is unknown or its lookup fails.
     ReadyOnlyDns,
     /// One name whose changes take time. The name server may start after the nodes.
     LateDns,
@@ -58,6 +62,19 @@ impl Seeds {
     pub(super) const fn are_fixed(self) -> bool {
         matches!(self, Self::Addresses | Self::Names | Self::FailingNames)
     }
+
+    /// True if the seeds can list a retired address beside the nodes that are starting.
+    pub(super) const fn can_list_stranger(self) -> bool {
+        !matches!(self, Self::Names | Self::FailingNames | Self::ReadyOnlyDns)
+    }
+}
+
+/// What every start of a node meets.
+#[derive(Clone, Copy, Debug)]
+enum Delay {
+    None,
+    SlowLookups,
+    LateNetwork,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +83,7 @@ pub(super) struct Setup {
     pub(super) seeds: Seeds,
     /// By how much DNS is late or stale.
     pub(super) dns_delay: Duration,
+    delay: Delay,
     pub(super) has_disks: bool,
     /// `node.listen` is a wildcard.
     listens_on_all: bool,
@@ -87,6 +105,7 @@ impl Setup {
             nodes,
             seeds,
             dns_delay,
+            delay: one_of([Delay::None, Delay::None, Delay::SlowLookups, Delay::LateNetwork]),
             has_disks: fastrand::bool(),
             listens_on_all: fastrand::bool(),
             is_vacancy_silent: fastrand::bool(),
@@ -118,6 +137,11 @@ impl Setup {
             cluster.keep_logs();
         }
         cluster.set("cluster.return_within", format!("{:?}", self.return_within));
+        match self.delay {
+            Delay::None => {}
+            Delay::SlowLookups => dns::set_query_time(SLOW_LOOKUP),
+            Delay::LateNetwork => *cluster.network_delay.lock() = 5 * SECOND,
+        }
         match self.seeds {
             Seeds::Addresses => cluster.set_seeds(0..self.nodes.min(ADDRESSES_MAX)),
             Seeds::Names => self.set_names(cluster, Listing::OwnNames),
@@ -129,7 +153,9 @@ impl Setup {
                     cluster.set("cluster.expect", expect);
                 }
             }
-            Seeds::ReadyOnlyDns => cluster.set_listing(Listing::Ready),
+            Seeds::ReadyOnlyDns => {
+                cluster.set_listing(one_of([Listing::Ready, Listing::ReadyOrFailure]));
+            }
             Seeds::LateDns => *cluster.dns_lag.lock() = self.dns_delay,
             Seeds::StaleDns => cluster.name_server.lock().stale_for = self.dns_delay,
         }

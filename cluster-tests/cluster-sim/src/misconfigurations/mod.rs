@@ -97,10 +97,12 @@ impl Setup {
         }
         if matches!(
             misconfiguration,
-            Misconfiguration::During(Outage::Firewall | Outage::NameDeleted)
+            Misconfiguration::During(
+                Outage::Firewall | Outage::NameDeleted | Outage::NameServerDown
+            )
         ) {
             // These look like a first start, so only this keeps a node from founding a cluster alone.
-            // The scenarios `silent-seeds` and `walled-surge` run without it.
+            // The scenarios `dns-outage`, `silent-seeds` and `walled-surge` run without it.
             cluster.set("cluster.expect", 2);
         }
         if self.has_logs {

@@ -30,6 +30,9 @@ pub(crate) const LOOPBACK: [u8; 2] = [127, 1];
 /// Addresses that are reserved for tests (RFC 2544). Nodes take them for those of a real network.
 pub(crate) const ROUTED: [u8; 2] = [198, 18];
 
+/// The other addresses of machines whose network is late. Nothing answers there.
+pub(crate) const PUBLIC: [u8; 2] = [198, 19];
+
 /// The quality of each direction between two nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Link {
@@ -65,6 +68,7 @@ struct State {
     link: Link,
     /// Directions between nodes that carry nothing.
     cuts: BTreeSet<(usize, usize)>,
+    offline_until: BTreeMap<usize, Duration>,
     more_delay: BTreeMap<(usize, usize), Duration>,
     busy_until: BTreeMap<(usize, usize), Duration>,
     /// The hosts that are on. If the socket is gone, the port is closed.
@@ -110,6 +114,7 @@ impl Network {
         let state = State {
             link: Link::LAN,
             cuts: BTreeSet::new(),
+            offline_until: BTreeMap::new(),
             more_delay: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             hosts: BTreeMap::new(),
@@ -145,6 +150,11 @@ impl Network {
         let names = cuts.iter().map(|(from, to)| format!("{}>{}", from + 1, to + 1));
         tracing::info!("cut: [{}]", names.collect::<Vec<_>>().join(" "));
         self.state.lock().cuts = cuts;
+    }
+
+    /// For this time, the node does not even reach its own address.
+    pub(crate) fn keep_offline(&self, node: usize, time: Duration) {
+        self.state.lock().offline_until.insert(node, now() + time);
     }
 
     /// A router with NAT gives a new port to the connections that this node opens. Replies to the
@@ -233,7 +243,7 @@ impl simulation::Network for Network {
         let state = self.state.lock();
         let from = state.node_of_machine[own_machine().name()];
         let to = node_at(address);
-        let is_cut = state.cuts.contains(&(from, to)) || state.cuts.contains(&(to, from));
+        let is_cut = state.is_cut((from, to)) || state.is_cut((to, from));
         let is_on = state.hosts.keys().any(|host| host.ip() == address.ip());
         let is_open = state.hosts.get(&address).is_some_and(|socket| socket.strong_count() > 0);
         !is_cut && is_on && !is_open
@@ -247,6 +257,14 @@ fn own_machine() -> &'static Machine {
 impl State {
     fn next_arrival(&self) -> Option<Duration> {
         self.in_flight.first_key_value().map(|((arrival, _), _)| *arrival)
+    }
+
+    fn is_cut(&self, (from, to): (usize, usize)) -> bool {
+        self.cuts.contains(&(from, to)) || self.is_offline(from) || self.is_offline(to)
+    }
+
+    fn is_offline(&self, node: usize) -> bool {
+        self.offline_until.get(&node).is_some_and(|until| now() < *until)
     }
 
     fn translate_ports(&self, Datagram { from, to, .. }: &mut Datagram) {
@@ -270,9 +288,10 @@ impl State {
         } else if datagram.bytes.first().is_some_and(|first| first & LONG_HEADER != 0) {
             self.handshake_bytes += bytes as u64;
         }
+        let is_cut = self.is_cut(direction);
         let busy_until = self.busy_until.entry(direction).or_default();
         let wait = busy_until.saturating_sub(now());
-        if self.cuts.contains(&direction) || bytes > link.mtu || wait > link.queue {
+        if is_cut || bytes > link.mtu || wait > link.queue {
             return;
         }
         let on_line = Duration::from_nanos(8_000_000_000 * bytes as u64 / link.bits_per_second);

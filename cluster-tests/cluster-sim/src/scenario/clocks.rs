@@ -117,6 +117,28 @@ pub(super) fn wrong_founder(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
+/// After a full stop, one clock is two hours behind for 10 s. Mostly it is that of the founder.
+// Tests rule start-at-cluster-time (H5).
+pub(super) fn boot_behind(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.form(3)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    users.end_all_confirmed(cluster, 0, 3)?;
+    sleep(SECOND);
+    cluster.end(&[0, 1, 2], End::PowerLoss)?;
+    let (wrong, gap_s) = in_turn(cluster, &[(0, 0), (0, 3), (1, 0), (1, 3)]);
+    step(cluster, wrong, -TWO_HOURS_MS);
+    for node in 0..3 {
+        cluster.start(node)?;
+        sleep(gap_s * SECOND);
+    }
+    sleep((10 - 3 * gap_s) * SECOND);
+    users.check_none_is_signed_out(cluster)?;
+    step(cluster, wrong, 0);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
 pub(super) fn suspend(cluster: &Cluster) -> Result<()> {
     cluster.form(1)?;
     let mut users = Users::signed_in(cluster, 20)?;

@@ -23,7 +23,7 @@ fn set(cluster: &Cluster, node: usize, name: u8, value: u8, only: Condition) -> 
     })??)
 }
 
-fn get(cluster: &Cluster, node: usize, name: u8) -> Result<Option<u8>> {
+pub(super) fn get(cluster: &Cluster, node: usize, name: u8) -> Result<Option<u8>> {
     let value = cluster.call(node, async move |app| app.keyspace().get(key(&[name])).await)??;
     Ok(value.map(|value| value[0]))
 }

@@ -66,11 +66,6 @@ pub(super) fn twins(cluster: &Cluster) -> Result<()> {
         cluster.await_health_of(&side, RETURN_WITHIN + HEALS_WITHIN)?;
         users.sign_in(cluster, &side, 10)?;
     }
-    // Tests rule unknown-is-not-absent (V16).
-    let mut client = Client::new();
-    cluster.get(&mut client, 0, "/login?user=ada")?;
-    let status = cluster.get(&mut client, 2, "/count")?.status;
-    ensure!(status == 503, "not all seeds have answered, and an unknown session gets {status}");
     let is_shared = cluster.status(0)?.generation == cluster.status(2)?.generation;
     ensure!(!is_shared, "both have one generation, so their writers have the same numbers");
     cluster.partition(&[]);

@@ -24,6 +24,7 @@ mod risks;
 mod rollouts;
 mod round_trips;
 mod slow_links;
+mod starts;
 mod traffic;
 mod under_load;
 
@@ -119,6 +120,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "step-and-rollout", run: clocks::step_and_rollout },
     Scenario { name: "clocks-apart", run: clocks::apart_from_the_start },
     Scenario { name: "wrong-founder", run: clocks::wrong_founder },
+    Scenario { name: "boot-behind", run: clocks::boot_behind },
     Scenario { name: "suspend", run: clocks::suspend },
     Scenario { name: "suspend-one", run: clocks::suspend_one_of_three },
     Scenario { name: "suspend-all", run: clocks::suspend_all },
@@ -141,6 +143,12 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "canary-limit", run: risks::canary_limit },
     Scenario { name: "canary-leader", run: risks::canary_leader },
     Scenario { name: "one-zone", run: risks::one_zone },
+    Scenario { name: "start-ready-only", run: starts::ready_only_dns },
+    Scenario { name: "start-one-of-two", run: starts::one_of_two },
+    Scenario { name: "start-after-alone", run: starts::after_running_alone },
+    Scenario { name: "start-after-cut", run: starts::long_after_a_cut },
+    Scenario { name: "start-beside-cluster", run: starts::beside_a_hidden_cluster },
+    Scenario { name: "start-fixed-names", run: starts::fixed_members_with_slow_lookups },
     Scenario { name: "one-founder", run: merges::one_founder },
     Scenario { name: "bootstrap", run: merges::untidy_start },
     Scenario { name: "twins", run: merges::twins },

@@ -151,14 +151,21 @@ pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-/// The name server fails at the first start, and again during a rollout.
+/// The name server fails at the first start, and again during a rollout. A node waits for
+/// `cluster.return_within`, and then serves alone and says so.
 // Tests rule no-second-cluster (G11).
 pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {
     let mut users = Users::default();
     for node in 0..2 {
         dns::set_down(true);
         cluster.start(node)?;
-        expect_stall(cluster, node, "cannot resolve")?;
+        sleep(RETURN_WITHIN - SECOND);
+        expect_starting(cluster, node, "cannot resolve")?;
+        if in_turn(cluster, &[true, false]) {
+            cluster.await_status(node, "it serves, and names the cause", |status| {
+                status.state == "degraded" && status.health.contains("cannot resolve")
+            })?;
+        }
         dns::set_down(false);
         cluster.await_health(HEALS_WITHIN)?;
         users.sign_in(cluster, &[node], 10)?;

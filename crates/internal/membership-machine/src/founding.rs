@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use protocol::MemberName;
 use protocol::persistence::Unrestored;
@@ -27,6 +29,10 @@ const FIRST_ANSWER_WAIT_MS: u64 = 1_000;
 /// this node, or for a lower name to found one. The other node needs the usual wait at most.
 const LONG_WAIT_MS: u64 = 2 * RECOVER_AFTER_MS;
 
+/// After an early founding for which not all seeds answered, another cluster may hold the sessions of
+/// visitors. They get "unavailable" for up to this time, and are not signed out.
+const MISSING_SEEDS_WAIT: Duration = Duration::from_secs(30);
+
 /// Why a node founds no cluster now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
@@ -39,7 +45,7 @@ pub(crate) enum Obstacle {
     NoMajority,
     /// Fewer nodes than `cluster.expect` are in reach.
     TooFewNodes,
-    /// The silent seeds may be as many nodes as there are in reach.
+    /// The silent seeds may be as many nodes as there are in reach, or a few strangers run at seeds.
     Silence,
     /// Nodes that start together have a moment to find each other.
     Searching,
@@ -50,8 +56,8 @@ pub(crate) enum Obstacle {
 /// A sign that a cluster runs, or that this node has wrong settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// A process at a seed has other credentials, or refuses this node.
-    Refused,
+    /// The process at this seed has other credentials, or refuses this node.
+    Refused(SocketAddr),
     /// Another process has the name of this node.
     SameName,
     /// That node answers at a seed, but has no link with this node.
@@ -60,8 +66,6 @@ pub(crate) enum Evidence {
     WrongPort,
     /// The log of this node has another key, and the nodes in reach do not confirm the present one.
     ForeignLog,
-    /// The name server answers for no seed.
-    NoNameServer,
 }
 
 /// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
@@ -73,6 +77,8 @@ pub(crate) struct Founding {
     searched_ms: u64,
     /// Time for which only a lower name has held this node back.
     deferred_ms: u64,
+    /// The end of [`MISSING_SEEDS_WAIT`], while that wait lasts.
+    awaits_seeds_until: Option<Duration>,
 }
 
 impl Founding {
@@ -80,12 +86,23 @@ impl Founding {
         self.obstacle.as_ref()
     }
 
-    /// True if the nodes that start with this node have had their time to answer.
-    pub(crate) const fn has_timed_out(&self) -> bool {
-        self.searched_ms >= RECOVER_AFTER_MS
+    /// True while another cluster may appear behind the seeds, after this node has founded one.
+    pub(crate) const fn awaits_seeds(&self) -> bool {
+        self.awaits_seeds_until.is_some()
     }
 
-    pub(crate) fn handle_tick(&mut self) {
+    /// This node founds a cluster. It waits for its seeds before or after that, not twice.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) fn handle_founding(&mut self, known: &Knowledge) {
+        let has_waited = known.cluster.view().is_none() && self.has_waited(known);
+        // All of `cluster.expect` may be there before each address has been asked for its name.
+        if self.has_timed_out() && !has_waited && !are_seeds_reached(known) {
+            self.awaits_seeds_until = Some(known.now() + MISSING_SEEDS_WAIT);
+        }
+    }
+
+    pub(crate) fn handle_tick(&mut self, known: &Knowledge) {
+        self.awaits_seeds_until.take_if(|until| known.now() >= *until || are_seeds_reached(known));
         self.searched_ms += millis(TICK);
         self.deferred_ms += millis(TICK);
         if matches!(self.obstacle, Some(Obstacle::Evidence(_))) {
@@ -127,11 +144,14 @@ impl Founding {
         // Evidence holds this node back while it lasts.
         let reached: BTreeSet<MemberName> = reached.into_keys().collect();
         let seeds = &known.seeds;
+        let nodes = 1 + reached.len();
         if is_name_in_use {
             return Err(Obstacle::Evidence(Evidence::SameName));
         }
-        if let Some(evidence) = find_stranger(known, &reached, has_sessions) {
-            return Err(Obstacle::Evidence(evidence));
+        // A rollout with a wrong secret starts no more new nodes than there are old ones.
+        let mut strangers = find_strangers(known, &reached);
+        if strangers.len() >= nodes {
+            return Err(Obstacle::Evidence(strangers.remove(0)));
         }
         if seeds.have_wrong_port(&known.local.address) {
             return Err(Obstacle::Evidence(Evidence::WrongPort));
@@ -139,12 +159,8 @@ impl Founding {
         if known.has_foreign_log() && !do_peers_confirm_keys(known, &reached) {
             return Err(Obstacle::Evidence(Evidence::ForeignLog));
         }
-        if seeds.have_all_lookups_failed() {
-            return Err(Obstacle::Evidence(Evidence::NoNameServer));
-        }
 
         // So do the settings of the operator.
-        let nodes = 1 + reached.len();
         let expect = known.settings.expect;
         if known.needs_majority() && !known.is_majority_agreed() {
             return Err(Obstacle::NoMajority);
@@ -155,9 +171,9 @@ impl Founding {
             return Err(Obstacle::TooFewNodes);
         }
 
-        // The rest takes only time. A rollout may start as many new nodes as there are old ones.
-        let has_waited = self.has_timed_out() && known.now() >= known.settings.return_within;
-        if seeds.count_silent() >= nodes && !has_waited {
+        // The rest takes only time. A node that has read sessions from its log has the right secret.
+        let may_have_wrong_secret = !strangers.is_empty() && !has_sessions;
+        if (seeds.count_silent() >= nodes || may_have_wrong_secret) && !self.has_waited(known) {
             return Err(Obstacle::Silence);
         }
         if self.searched_ms < search_ms(known, &reached) {
@@ -167,6 +183,17 @@ impl Founding {
             return Err(Obstacle::LowerName);
         }
         Ok(())
+    }
+
+    /// True if the nodes that start with this node have had their time to answer.
+    const fn has_timed_out(&self) -> bool {
+        self.searched_ms >= RECOVER_AFTER_MS
+    }
+
+    /// True if the silent seeds have had their time too.
+    fn has_waited(&self, known: &Knowledge) -> bool {
+        self.has_timed_out()
+            && (known.local.resumes_alone || known.now() >= known.settings.return_within)
     }
 
     /// Each lower name in reach gets its turn. The turn ends, because that node may have started
@@ -193,12 +220,12 @@ fn search_ms(known: &Knowledge, reached: &BTreeSet<MemberName>) -> u64 {
     if !known.settings.seeds.is_empty() && seeds.addresses().is_empty() {
         return LONG_WAIT_MS;
     }
-    // A failed lookup may hide a seed that has refused this node a moment ago.
+    // A failed lookup may hide a seed that would refuse this node.
     let has_expected_peers =
         expect > 1 && 1 + reached.len() >= expect && seeds.failed_lookups().is_empty();
     if has_expected_peers && seeds.has_open_question() {
         FIRST_ANSWER_WAIT_MS
-    } else if has_expected_peers || seeds.are_all_reached(reached) {
+    } else if has_expected_peers || seeds.list_this_node() && seeds.are_all_reached(reached) {
         0
     } else if known.settings.seeds.is_empty() {
         LISTEN_MS
@@ -207,17 +234,16 @@ fn search_ms(known: &Knowledge, reached: &BTreeSet<MemberName>) -> u64 {
     }
 }
 
-/// A process at a seed with which this node can form no cluster. A node that has read sessions from
-/// its log has the right secret, so it ignores a minority of such processes.
-fn find_stranger(
-    known: &Knowledge,
-    reached: &BTreeSet<MemberName>,
-    has_sessions: bool,
-) -> Option<Evidence> {
+fn are_seeds_reached(known: &Knowledge) -> bool {
+    known.seeds.are_all_reached(&known.reached_nodes().into_keys().collect())
+}
+
+/// The processes at seeds with which this node can form no cluster.
+fn find_strangers(known: &Knowledge, reached: &BTreeSet<MemberName>) -> Vec<Evidence> {
     let mut strangers = Vec::new();
-    for answer in known.seeds.addresses().values() {
+    for (address, answer) in known.seeds.addresses() {
         match answer {
-            Answer::Refused(_) => strangers.push(Evidence::Refused),
+            Answer::Refused(_) => strangers.push(Evidence::Refused(address)),
             Answer::SameName => strangers.push(Evidence::SameName),
             Answer::Node(name) if *name != known.local.name && !reached.contains(name) => {
                 strangers.push(Evidence::NoLink(name.clone()));
@@ -225,8 +251,7 @@ fn find_stranger(
             Answer::Node(_) | Answer::Silent | Answer::Closed => {}
         }
     }
-    let tolerated = if has_sessions { reached.len() } else { 0 };
-    if strangers.len() > tolerated { strangers.pop() } else { None }
+    strangers
 }
 
 /// True if the keys of this node are no mistake: a peer has read sessions with them, or at least
@@ -248,11 +273,13 @@ fn do_peers_confirm_keys(known: &Knowledge, reached: &BTreeSet<MemberName>) -> b
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused => f.write_str(
-                "another cluster runs at its seeds. Deploy the earlier cluster.secret and \
-                 cluster.name, or the earlier certificates. To replace a secret, deploy \
-                 \"old,new\", then \"new,old\", then \"new\"; or stop all old nodes, which signs \
-                 everybody out",
+            Self::Refused(address) => write!(
+                f,
+                "another cluster runs at its seeds, at {address}. If that is another service, such \
+                 as a Compose project on a shared network, correct cluster.seeds. Otherwise deploy \
+                 the earlier cluster.secret and cluster.name, or the earlier certificates. To \
+                 replace a secret, deploy \"old,new\", then \"new,old\", then \"new\"; or stop all \
+                 old nodes, which signs everybody out"
             ),
             Self::SameName => f.write_str("a node with the same name may have the sessions"),
             Self::NoLink(name) => write!(
@@ -269,9 +296,6 @@ impl fmt::Display for Evidence {
                  the earlier cluster.secret, cluster.name and session.token_keys. To sign \
                  everybody out instead, run `replica-node members recover --yes`, or delete \
                  sessions.log and restart this node",
-            ),
-            Self::NoNameServer => f.write_str(
-                "the name server answers for no seed, and a cluster may run behind them. Repair DNS",
             ),
         }
     }

@@ -2,7 +2,6 @@
 //! The rules are in [`crate::clusters`]; this part measures what they need, and makes the new group.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use protocol::{Member, MemberName, View};
 
@@ -11,10 +10,6 @@ use crate::inputs::{Stage, TICK, millis};
 use crate::knowledge::{Knowledge, speaks_version_of};
 use crate::new_group::{NewGroup, Origin};
 
-/// After a founding for which not all seeds answered, another cluster may hold the sessions of
-/// visitors. They get "unavailable" for this time, and are not signed out.
-const MISSING_SEEDS_WAIT: Duration = Duration::from_secs(30);
-
 /// The times in milliseconds are sums of ticks, so they stand still while this process is paused.
 #[derive(Default)]
 pub(crate) struct Healing {
@@ -22,16 +17,11 @@ pub(crate) struct Healing {
     stuck_ms: u64,
     /// Time with a leader of a higher generation in reach.
     outranked_ms: u64,
-    founded_without_all_seeds: Option<Duration>,
 }
 
 impl Healing {
     pub(crate) const fn stuck_ms(&self) -> u64 {
         self.stuck_ms
-    }
-
-    pub(crate) fn has_founded_without_all_seeds(&self, now: Duration) -> bool {
-        self.founded_without_all_seeds.is_some_and(|at| now < at + MISSING_SEEDS_WAIT)
     }
 
     pub(crate) fn handle_tick(&mut self, known: &Knowledge) {
@@ -77,22 +67,6 @@ impl Healing {
         if refrains { ClusterStep::Stay } else { step }
     }
 
-    /// A cluster without members. `has_timed_out` is false if all of `cluster.expect` are there before
-    /// each address has been asked for its name.
-    pub(crate) fn found(&mut self, known: &Knowledge, has_timed_out: bool) -> NewGroup {
-        let reached: BTreeSet<MemberName> = known.reached_nodes().into_keys().collect();
-        let has_seen_all = known.settings.seeds.is_empty() || known.seeds.are_all_reached(&reached);
-        if has_timed_out && !has_seen_all {
-            self.founded_without_all_seeds = Some(known.now());
-        }
-        tracing::info!("founding a cluster; {} other nodes are in reach", reached.len());
-        let origin = Origin::Founding {
-            copies: known.settings.configured,
-            wire_version: known.founding_version(),
-        };
-        NewGroup { highest: highest_index(known), origin }
-    }
-
     /// A group that continues the view with the members in reach, and their names.
     // Rules recover-without-leader (G2), larger-cluster-supersedes (G5).
     pub(crate) fn recover(&self, known: &Knowledge, view: &View) -> (NewGroup, Vec<String>) {
@@ -133,6 +107,16 @@ impl Healing {
             reached,
         }
     }
+}
+
+/// The group of a new cluster.
+pub(crate) fn without_members(known: &Knowledge) -> NewGroup {
+    tracing::info!("founding a cluster; {} other nodes are in reach", known.reached_nodes().len());
+    let origin = Origin::Founding {
+        copies: known.settings.configured,
+        wire_version: known.founding_version(),
+    };
+    NewGroup { highest: highest_index(known), origin }
 }
 
 /// A group that continues the view of a single member, with another address. No command changes an

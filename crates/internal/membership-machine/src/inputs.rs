@@ -17,7 +17,7 @@ pub struct LocalNode {
     pub name: MemberName,
     /// Where the others reach it.
     pub address: String,
-    /// True until a route to a seed or a peer has shown that address.
+    /// True until the seeds or the answer of a peer have confirmed that address.
     pub is_address_guessed: bool,
     /// Its failure zone.
     pub zone: Zone,
@@ -25,6 +25,8 @@ pub struct LocalNode {
     pub start: u64,
     /// If its keys do not open its log: when that log is older than `persistence.max_age`.
     pub foreign_log_expires: Option<Time>,
+    /// True if its log shows that it may go on as the only member, as it was before its stop.
+    pub resumes_alone: bool,
 }
 
 /// The part of the configuration that concerns membership.

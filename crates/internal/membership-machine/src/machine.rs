@@ -14,7 +14,7 @@ use crate::departure::{Departure, has_nothing_to_leave};
 use crate::discovery::Discovery;
 use crate::former_members::FormerMembers;
 use crate::founding::Founding;
-use crate::healing::{Healing, with_new_address};
+use crate::healing::{Healing, with_new_address, without_members};
 use crate::idle::{IDLE_AFTER, is_cluster_steady};
 use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage};
 use crate::joining::Joining;
@@ -171,7 +171,7 @@ impl MembershipMachine {
             self.output.push(Action::Disconnect(peer));
         }
         self.leader.handle_tick(known, expired_absent, &mut self.output);
-        self.founding.handle_tick();
+        self.founding.handle_tick(known);
         self.healing.handle_tick(known);
         let return_within = known.settings.return_within;
         known.missing.handle_tick(
@@ -228,10 +228,10 @@ impl MembershipMachine {
 
     /// The search has new results.
     pub fn handle_found(&mut self, found: SearchResults) {
-        self.known.seeds.handle_found(found);
+        self.known.seeds.handle_found(found, &self.known.local.address);
     }
 
-    /// The first route to a seed or to another machine shows the address of this node. A member that
+    /// The first answer of a seed or of another machine shows the address of this node. A member that
     /// shares a cluster already, with nodes on its own machine, joins again with its data (rule G6).
     pub fn handle_address(&mut self, address: String) {
         let known = &mut self.known;
@@ -505,7 +505,8 @@ impl MembershipMachine {
     }
 
     fn found(&mut self) {
-        let group = self.healing.found(&self.known, self.founding.has_timed_out());
+        let group = without_members(&self.known);
+        self.founding.handle_founding(&self.known);
         self.leader.handle_founding(&self.known);
         self.output.push(Action::FoundGroup(Box::new(group)));
     }
@@ -545,11 +546,9 @@ impl MembershipMachine {
     }
 
     fn await_other_clusters(&mut self) {
-        let has_founded_without_all_seeds =
-            self.healing.has_founded_without_all_seeds(self.known.now());
         self.other_clusters.extend_wait(
             &self.known,
-            has_founded_without_all_seeds,
+            self.founding.awaits_seeds(),
             &mut self.output,
         );
     }
@@ -569,7 +568,7 @@ impl MembershipMachine {
             may_hold_sessions: known.is_member() || shards.has_sessions_to_return,
             former_members: self.former_members.count(),
             is_stopping: known.is_stopping(),
-            has_founded_without_all_seeds: self.healing.has_founded_without_all_seeds(known.now()),
+            has_founded_without_all_seeds: self.founding.awaits_seeds(),
             has_leader: known.has_leader(),
             needed: shards.needed_leavers.clone(),
             log: self.restore.report().cloned(),

@@ -153,8 +153,8 @@ impl MissingNodes {
     }
 
     fn review_seeds(&mut self, seeds: &Seeds, members: &[Member], now: Duration) {
-        self.seen_at.retain(|address, _| seeds.lists(address));
         let answers = seeds.addresses();
+        self.seen_at.retain(|address, _| answers.contains_key(address));
         let mut unanswered = seeds.never_resolved();
         for (address, answer) in &answers {
             match answer {

@@ -32,7 +32,7 @@ pub struct Progress {
     pub leader: Option<MemberName>,
     /// What has happened and what to do, if too few voters answer.
     pub stuck: Option<String>,
-    /// Why this member has never reached another node, or no longer reaches a seed.
+    /// Why this member has never reached another node, or what is wrong with its seeds.
     pub isolation: Option<String>,
     /// The names or addresses of nodes that should be members, and are not.
     pub missing: Vec<String>,
@@ -64,6 +64,8 @@ pub(crate) struct ProgressReporter {
     has_met_peer: bool,
     /// When a node last answered at a seed without a load balancer, or else the start.
     seed_seen: Duration,
+    /// When no seed last refused this node. DNS may list the address of an ended node for a while.
+    without_refusal_at: Duration,
     waiting_since: Option<Duration>,
     waiting: Debounced,
     waiting_too_long: Debounced,
@@ -86,6 +88,9 @@ impl ProgressReporter {
         let forwarding = known.seeds.forwarding_address(known.cluster.members());
         if known.seeds.is_any_running() && forwarding.is_none() {
             self.seed_seen = known.now();
+        }
+        if known.seeds.refusal().is_none() {
+            self.without_refusal_at = known.now();
         }
         // If the others refuse this node, their silence is only a symptom, and a recovery is wrong.
         let cause = |symptom| certificate_problem().unwrap_or(symptom);
@@ -127,6 +132,11 @@ impl ProgressReporter {
             "this node runs alone and shares no sessions"
         } else if is_lasting {
             "no seed runs, so a new node would not find this cluster: update cluster.seeds"
+        } else if known.now() >= self.without_refusal_at + ROLLOUT_GRACE {
+            let refusal = known.seeds.refusal()?;
+            return Some(format!(
+                "a foreign seed would hold back a restart of all nodes ({refusal})"
+            ));
         } else {
             return None;
         };

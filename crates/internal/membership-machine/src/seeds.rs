@@ -34,7 +34,7 @@ pub struct LookupError {
 pub struct SearchResults {
     /// The addresses of each seed and wanted member. One that is missing was not resolved yet.
     pub resolved: BTreeMap<String, Vec<SocketAddr>>,
-    /// Why a name has resolved to no address.
+    /// Why the last lookup of a name has brought no address.
     pub lookup_errors: BTreeMap<String, LookupError>,
     /// The last answer at each address that was asked.
     pub answers: BTreeMap<SocketAddr, Answer>,
@@ -43,11 +43,21 @@ pub struct SearchResults {
 }
 
 impl SearchResults {
-    /// Replaces the result of the previous lookup of a name.
+    /// Replaces the result of the previous lookup of a name. A failed lookup keeps the addresses, so
+    /// that a fault of DNS hides no node that is known already.
     pub fn record_lookup(&mut self, seed: String, resolved: Result<Vec<SocketAddr>, LookupError>) {
-        self.lookup_errors.remove(&seed);
-        self.lookup_errors.extend(resolved.clone().err().map(|error| (seed.clone(), error)));
-        self.resolved.insert(seed, resolved.unwrap_or_default());
+        match resolved {
+            Ok(addresses) => {
+                self.lookup_errors.remove(&seed);
+                self.resolved.insert(seed, addresses);
+            }
+            Err(error) => {
+                if error.is_definite {
+                    self.resolved.insert(seed.clone(), Vec::new());
+                }
+                self.lookup_errors.insert(seed, error);
+            }
+        }
     }
 
     /// Replaces the previous answer at an address.
@@ -64,8 +74,6 @@ pub(crate) struct Seeds {
     /// `cluster.seeds`.
     listed: Vec<String>,
     found: SearchResults,
-    /// The addresses of each seed at its last lookup that did not fail.
-    last_resolved: BTreeMap<String, Vec<SocketAddr>>,
     /// The seeds and addresses where an operator expects no node, until one answers there.
     dismissed: BTreeSet<String>,
 }
@@ -76,20 +84,18 @@ impl Seeds {
             own: own.clone(),
             listed: listed.to_vec(),
             found: SearchResults::default(),
-            last_resolved: BTreeMap::new(),
             dismissed: BTreeSet::new(),
         }
     }
 
-    pub(crate) fn handle_found(&mut self, found: SearchResults) {
+    pub(crate) fn handle_found(&mut self, found: SearchResults, own_address: &str) {
         self.found = found;
-        for seed in &self.listed {
-            let has_failed = self.found.lookup_errors.get(seed).is_some_and(|it| !it.is_definite);
-            if !has_failed && let Some(addresses) = self.found.resolved.get(seed) {
-                self.last_resolved.insert(seed.clone(), addresses.clone());
+        for (address, answer) in &mut self.found.answers {
+            // Behind NAT, a node may not reach its own address. A known obstacle is still reported.
+            let is_own = own_address.parse() == Ok(*address);
+            if is_own && *answer == Answer::Silent && !self.found.causes.contains_key(address) {
+                *answer = Answer::Node(self.own.clone());
             }
-        }
-        for (address, answer) in &self.found.answers {
             if matches!(answer, Answer::Node(_)) {
                 self.dismissed.remove(&address.to_string());
             }
@@ -101,15 +107,10 @@ impl Seeds {
         self.dismissed.insert(address);
     }
 
-    /// True if a seed resolves to this address, or did so before its lookups began to fail.
-    pub(crate) fn lists(&self, address: &SocketAddr) -> bool {
-        self.last_resolved.values().any(|addresses| addresses.contains(address))
-    }
-
     /// The seeds for which the name server has never answered.
     pub(crate) fn never_resolved(&self) -> Vec<String> {
         let mut seeds = self.failed_lookups();
-        seeds.retain(|seed| !self.last_resolved.contains_key(*seed));
+        seeds.retain(|seed| !self.found.resolved.contains_key(*seed));
         seeds.into_iter().cloned().collect()
     }
 
@@ -146,16 +147,28 @@ impl Seeds {
         })
     }
 
-    /// True if a node of this cluster has answered at a seed, this one or another.
+    /// True if a new node would find a node of this cluster at a seed, this one or another.
     pub(crate) fn is_any_running(&self) -> bool {
-        self.addresses().values().any(|answer| matches!(answer, Answer::Node(_)))
+        let resolving = self.listed.iter().filter(|it| !self.found.lookup_errors.contains_key(*it));
+        let mut addresses = resolving.flat_map(|seed| self.addresses_of(seed));
+        addresses.any(|address| matches!(self.answer_at(address), Answer::Node(_)))
+    }
+
+    /// The refusal at a seed, also at a dismissed one: the next start knows of no dismissal.
+    pub(crate) fn refusal(&self) -> Option<&String> {
+        for address in self.listed.iter().flat_map(|seed| self.addresses_of(seed)) {
+            if let Answer::Refused(why) = self.answer_at(address) {
+                return Some(why);
+            }
+        }
+        None
     }
 
     /// The addresses that the seeds resolve to, each with its answer.
     pub(crate) fn addresses(&self) -> BTreeMap<SocketAddr, &Answer> {
         let mut addresses = BTreeMap::new();
         for seed in &self.listed {
-            for address in self.found.resolved.get(seed).into_iter().flatten() {
+            for address in self.addresses_of(seed) {
                 if self.dismissed.is_empty() || !self.dismissed.contains(&address.to_string()) {
                     addresses.insert(*address, self.answer_at(address));
                 }
@@ -164,11 +177,15 @@ impl Seeds {
         addresses
     }
 
+    fn addresses_of(&self, target: &str) -> &[SocketAddr] {
+        self.found.resolved.get(target).map_or(&[], Vec::as_slice)
+    }
+
     fn unresolved(&self) -> Vec<&String> {
         let mut seeds = Vec::new();
         for seed in &self.listed {
-            let has_no_address = self.found.resolved.get(seed).is_none_or(Vec::is_empty);
-            if has_no_address && !self.dismissed.contains(seed) {
+            let has_error = self.found.lookup_errors.contains_key(seed);
+            if (has_error || self.addresses_of(seed).is_empty()) && !self.dismissed.contains(seed) {
                 seeds.push(seed);
             }
         }
@@ -182,10 +199,6 @@ impl Seeds {
         seeds
     }
 
-    pub(crate) fn have_all_lookups_failed(&self) -> bool {
-        !self.listed.is_empty() && self.failed_lookups().len() == self.listed.len()
-    }
-
     /// True if an address has yet to answer its first question.
     pub(crate) fn has_open_question(&self) -> bool {
         self.addresses().keys().any(|address| !self.found.answers.contains_key(address))
@@ -193,8 +206,7 @@ impl Seeds {
 
     /// True if this was the last answer at that address, of a seed or of a lost member.
     pub(crate) fn has_answer(&self, target: &str, answer: &Answer) -> bool {
-        let mut addresses = self.found.resolved.get(target).into_iter().flatten();
-        addresses.any(|address| self.found.answers.get(address) == Some(answer))
+        self.addresses_of(target).iter().any(|it| self.found.answers.get(it) == Some(answer))
     }
 
     /// True if all seeds are closed, and list several machines, this one with another port than
@@ -222,7 +234,7 @@ impl Seeds {
     pub(crate) fn count_silent(&self) -> usize {
         let mut silent = BTreeSet::new();
         for seed in &self.listed {
-            let Some(addresses) = self.found.resolved.get(seed) else { continue };
+            let addresses = self.addresses_of(seed);
             // A name may list each node in both families, and a firewall may drop one family.
             let answering =
                 addresses.iter().find(|it| matches!(self.answer_at(it), Answer::Node(_)));
@@ -240,31 +252,17 @@ impl Seeds {
         self.found.answers.get(address).unwrap_or(&Answer::Silent)
     }
 
-    /// True if the seeds list this node, and the nodes at all their other addresses are in `reached`.
+    /// True if this node has answered at a seed.
+    pub(crate) fn list_this_node(&self) -> bool {
+        self.addresses().values().any(|it| matches!(it, Answer::Node(name) if *name == self.own))
+    }
+
+    /// True if no seed is [`missing`](Self::missing), and their other nodes are all in `reached`.
     pub(crate) fn are_all_reached(&self, reached: &BTreeSet<MemberName>) -> bool {
-        let addresses = self.addresses();
-        let is_pending = addresses.values().any(|answer| **answer == Answer::Silent);
-        if is_pending || !self.unresolved().is_empty() {
-            return false;
-        }
-        // A name such as `localhost` has an address of each family, and a node may serve only one.
-        for is_v4 in [true, false] {
-            let mut lists_this_node = false;
-            let mut has_gap = false;
-            for (_, answer) in addresses.iter().filter(|(it, _)| it.is_ipv4() == is_v4) {
-                match answer {
-                    Answer::Node(name) if *name == self.own => lists_this_node = true,
-                    Answer::Node(name) => has_gap |= !reached.contains(name),
-                    Answer::Silent | Answer::Closed | Answer::Refused(_) | Answer::SameName => {
-                        has_gap = true;
-                    }
-                }
-            }
-            if lists_this_node && !has_gap {
-                return true;
-            }
-        }
-        false
+        let has_gap = self.addresses().values().any(|answer| {
+            matches!(answer, Answer::Node(name) if *name != self.own && !reached.contains(name))
+        });
+        !has_gap && self.missing().is_none()
     }
 
     /// Names the seeds at which no node of this cluster answers, with causes and remedies.
@@ -286,6 +284,7 @@ impl Seeds {
                      its own certificate with `replica-node cert node`",
                     self.own
                 )),
+                // A name such as `localhost` has both families, and a node may serve only one.
                 Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
                 Answer::Silent | Answer::Closed => match self.found.causes.get(address) {
                     Some(cause) => by_cause.entry(cause).or_default().push(address),
@@ -334,7 +333,7 @@ mod tests {
         let seed: String = "app:7".parse().unwrap();
         let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
         let mut seeds = Seeds::new(&"a".into(), &[seed]);
-        seeds.handle_found(SearchResults { resolved, answers, ..SearchResults::default() });
+        seeds.handle_found(SearchResults { resolved, answers, ..SearchResults::default() }, "");
         seeds
     }
 

@@ -21,9 +21,9 @@ struct Route {
 /// The host that a node advertises.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum OwnHost {
-    /// The source of the route to a seed.
-    Routed(String),
-    /// No seed resolves yet. The first route to a seed or a peer replaces this host.
+    /// An address of this machine that the seeds list.
+    Listed(String),
+    /// The network may not be up yet. The first answer of a seed or a peer replaces this host.
     Guessed(String),
 }
 
@@ -44,8 +44,10 @@ pub(crate) async fn find_own_host(config: &Config) -> Option<OwnHost> {
     while let Some(Ok(addresses)) = lookups.join_next().await {
         seeds.extend(addresses);
     }
-    if let Some(host) = source_towards(listen, seeds) {
-        return Some(OwnHost::Routed(host));
+    if let Some(source) = best_source(&routes_to(listen, &seeds)) {
+        let host = as_host(source);
+        let is_listed = is_public(source) && seeds.iter().any(|seed| seed.ip() == source);
+        return Some(if is_listed { OwnHost::Listed(host) } else { OwnHost::Guessed(host) });
     }
     let name = host_name().unwrap_or_else(|| "localhost".to_owned());
     for address in resolve(&name, 0).await {
@@ -55,35 +57,35 @@ pub(crate) async fn find_own_host(config: &Config) -> Option<OwnHost> {
     }
     tracing::info!(
         "neither a seed nor the host name shows this node's address, so it advertises {name:?} \
-         until a seed resolves or another node connects"
+         until a seed answers or another node connects"
     );
     Some(OwnHost::Guessed(name))
 }
 
-/// Replaces a [guessed](OwnHost::Guessed) address, once one of these seeds or peers is on the network.
+/// Replaces a [guessed](OwnHost::Guessed) address, once a node answers over the network. The route to
+/// a silent seed proves nothing: it may be the default route, until a VPN is up.
 pub(crate) fn own_address_towards(
     listen: SocketAddr,
-    others: impl Iterator<Item = SocketAddr>,
+    answering: &[SocketAddr],
+    seeds: &[SocketAddr],
 ) -> Option<String> {
-    let mut public = Vec::new();
-    for other in others {
-        let ip = other.ip().to_canonical();
-        if is_public(ip) {
-            public.push(SocketAddr::new(ip, other.port()));
-        }
+    let mut routes = routes_to(listen.ip(), answering);
+    if !routes.iter().any(|route| is_public(route.seed)) {
+        return None;
     }
-    let host = source_towards(listen.ip(), public)?;
-    Some(format!("{host}:{}", listen.port()))
+    routes.extend(routes_to(listen.ip(), seeds).iter().filter(|route| route.source == route.seed));
+    Some(format!("{}:{}", as_host(best_source(&routes)?), listen.port()))
 }
 
-fn source_towards(listen: IpAddr, others: Vec<SocketAddr>) -> Option<String> {
+fn routes_to(listen: IpAddr, others: &[SocketAddr]) -> Vec<Route> {
     let mut routes = Vec::new();
     for other in others {
+        let other = SocketAddr::new(other.ip().to_canonical(), other.port());
         if is_served(listen, other) {
             routes.extend(route(other));
         }
     }
-    best_source(&routes).map(as_host)
+    routes
 }
 
 const fn is_served(listen: IpAddr, address: SocketAddr) -> bool {
@@ -164,7 +166,7 @@ mod tests {
             let text =
                 format!("cluster = {{ name = \"a\", seeds = \"127.0.0.1\" }}\n[node]\n{node}");
             let config = Config::from_toml(&text, "").unwrap();
-            let expected = host.map(|host| OwnHost::Routed(host.to_owned()));
+            let expected = host.map(|host| OwnHost::Guessed(host.to_owned()));
             assert_eq!(find_own_host(&config).await, expected, "{node}");
         }
     }

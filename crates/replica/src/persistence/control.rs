@@ -71,9 +71,14 @@ impl LogControl {
         self.state.lock().own.summary().history.view.as_ref().map(|view| view.epoch)
     }
 
-    /// See [`OwnLog::brings_sessions`].
-    pub(crate) fn brings_sessions(&self) -> bool {
-        self.state.lock().own.brings_sessions()
+    /// See [`OwnLog::refuses_time`].
+    pub(crate) fn refuses_time(&self, offered: Time, now: Time) -> bool {
+        self.state.lock().own.refuses_time(offered, now)
+    }
+
+    /// See [`OwnLog::resumes_alone`].
+    pub(crate) fn resumes_alone(&self) -> bool {
+        self.state.lock().own.resumes_alone()
     }
 
     /// See [`OwnLog::is_spreading`].

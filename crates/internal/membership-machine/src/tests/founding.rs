@@ -9,7 +9,7 @@ use session::Time;
 use super::node::WithoutMajority::{Refuse, Serve};
 use super::node::{Node, Peer, cluster, local, settings};
 use crate::Answer::{Closed, SameName, Silent};
-use crate::{Answer, LocalNode, LookupError, SearchResults, Settings};
+use crate::{Action, Answer, LocalNode, LookupError, SearchResults, Settings};
 
 /// `cluster.return_within` of these nodes, in seconds.
 const RETURN_WITHIN: u64 = 60;
@@ -32,12 +32,15 @@ pub(super) fn at(name: &str) -> Answer {
     Answer::Node(name.into())
 }
 
-fn refused() -> Answer {
+pub(super) fn refused() -> Answer {
     Answer::Refused("another secret".to_owned())
 }
 
 pub(super) fn found(lookups: &[Lookup]) -> SearchResults {
-    let mut found = SearchResults::default();
+    found_after(SearchResults::default(), lookups)
+}
+
+pub(super) fn found_after(mut found: SearchResults, lookups: &[Lookup]) -> SearchResults {
     for (number, lookup) in lookups.iter().enumerate() {
         let mut addresses = Vec::new();
         if let Lists(answers) = lookup {
@@ -59,7 +62,8 @@ pub(super) fn found(lookups: &[Lookup]) -> SearchResults {
 
 /// The node b, which has a link with the nodes in `reached`.
 fn start(lookups: &[Lookup], reached: &[&'static str], expect: usize) -> Node {
-    start_with(local("b"), Settings { expect, ..settings(Serve) }, lookups, reached)
+    let own = LocalNode { address: "192.0.2.99:7".to_owned(), ..local("b") };
+    start_with(own, Settings { expect, ..settings(Serve) }, lookups, reached)
 }
 
 pub(super) fn start_with(
@@ -69,7 +73,7 @@ pub(super) fn start_with(
     reached: &[&'static str],
 ) -> Node {
     let found = found(lookups);
-    settings.seeds = found.resolved.keys().cloned().collect();
+    settings.seeds = (0..lookups.len()).map(|number| format!("seed{number}:7")).collect();
     let mut node = Node::with(local, settings);
     node.machine.handle_found(found);
     node.peers = reached.iter().map(|name| (*name, Peer::default())).collect();
@@ -98,10 +102,10 @@ fn waits_for(node: &mut Node) -> String {
 #[test]
 fn evidence_holds_a_node_back_while_it_lasts() {
     for (lookups, remedy) in [
-        (vec![Lists(vec![at("b"), refused()])], "Deploy the earlier cluster.secret"),
+        (vec![Lists(vec![at("b"), refused()])], "deploy the earlier cluster.secret"),
+        (vec![Lists(vec![at("b"), refused()])], "at 192.0.2.2:7. If that is another service"),
         (vec![Lists(vec![at("b"), SameName])], "give each node its own node.name"),
         (vec![Lists(vec![at("b"), at("c")])], "see the log of c"),
-        (vec![Fails, Fails], "Repair DNS"),
     ] {
         let mut node = start(&lookups, &[], 1);
         assert_eq!(seconds_to_found(&mut node), None, "{remedy}");
@@ -114,9 +118,10 @@ fn evidence_holds_a_node_back_while_it_lasts() {
 #[test]
 fn a_fault_of_dns_does_not_release_nodes_that_were_refused() {
     for (lookup, expected) in [(Fails, None), (NoSuchName, Some(20))] {
-        let mut node = start(&[Lists(vec![at("b"), at("c"), refused()])], &["c"], 2);
+        let seeds = [Lists(vec![at("b"), at("c"), refused(), refused()])];
+        let mut node = start(&seeds, &["c"], 2);
         node.run_for(2 * RETURN_WITHIN);
-        node.machine.handle_found(found(&[lookup]));
+        node.machine.handle_found(found_after(found(&seeds), &[lookup]));
         assert_eq!(seconds_to_found(&mut node), expected);
     }
 }
@@ -131,15 +136,58 @@ fn a_wrong_port_for_the_own_machine_is_evidence() {
 }
 
 #[test]
-fn only_nodes_with_sessions_on_disk_outvote_a_stranger() {
+fn nodes_outvote_a_stranger_and_do_so_sooner_with_sessions_on_disk() {
     let seeds = [Lists(vec![at("b"), at("c"), refused()])];
     for (sessions, reached, expected) in
-        [(0, &["c"][..], None), (5, &["c"], Some(10)), (5, &[], None)]
+        [(0, &["c"][..], Some(RETURN_WITHIN)), (5, &["c"], Some(10)), (5, &[], None)]
     {
         let mut node = start(&seeds, reached, 1);
         node.log_report = Some(LogReport { sessions, ..LogReport::default() });
         node.machine.handle_log_report(node.log_report.clone());
         assert_eq!(seconds_to_found(&mut node), expected, "{sessions} sessions, {reached:?}");
+    }
+}
+
+/// Kubernetes adds a quarter of the pods, rounded up, and replaces a quarter, rounded down.
+#[test]
+fn a_default_rollout_with_a_wrong_secret_stalls() {
+    for pods in 1..=9_usize {
+        let new = &["b", "c", "d", "e", "f"][..pods.div_ceil(4) + pods / 4];
+        let mut answers = vec![refused(); pods - pods / 4];
+        answers.extend(new.iter().map(|name| at(name)));
+        assert_eq!(wait(&[Lists(answers)], &new[1..]), None, "{pods} pods");
+    }
+}
+
+#[test]
+fn the_own_address_is_no_silent_node() {
+    let settings = Settings { expect: 1, ..settings(Serve) };
+    let seeds = [Lists(vec![Silent, Silent, at("c")])];
+    assert_eq!(seconds_to_found(&mut start_with(local("b"), settings, &seeds, &["c"])), Some(10));
+}
+
+fn expects_other_cluster(node: &mut Node) -> bool {
+    node.actions.clear();
+    node.tick();
+    node.has(|it| matches!(it, Action::ExpectOtherCluster(time) if !time.is_zero()))
+}
+
+/// Tests rule unknown-is-not-absent (V16).
+#[test]
+fn a_founder_waits_for_its_seeds_only_once_and_only_until_they_answer() {
+    for (lookup, reached, waits) in [
+        (Lists(vec![at("b"), Silent]), &[][..], false),
+        (Lists(vec![at("c")]), &["c"], false),
+        (Lists(vec![at("b"), at("c"), Silent]), &["c"], true),
+        (NoSuchName, &[], true),
+    ] {
+        let mut node = start(&[lookup], reached, 1);
+        seconds_to_found(&mut node).unwrap();
+        assert_eq!(expects_other_cluster(&mut node), waits);
+        node.machine.handle_found(found(&[Lists(vec![at("b"), at("d")])]));
+        assert_eq!(expects_other_cluster(&mut node), waits, "d has no link yet");
+        node.peers.insert("d", Peer::default());
+        assert!(!expects_other_cluster(&mut node));
     }
 }
 
@@ -158,6 +206,7 @@ fn silence_holds_a_node_back_for_return_within() {
     assert_eq!(wait(&[Lists(vec![Silent])], &[]), ends, "DNS lists only ready nodes");
     assert_eq!(wait(&[Lists(vec![at("b")]), Fails], &[]), ends, "a stopped container");
     assert_eq!(wait(&[NoSuchName, Fails], &[]), ends);
+    assert_eq!(wait(&[Fails], &[]), ends, "an internal network of Swarm");
     let walled_surge = [Lists(vec![at("b"), at("c"), Silent, Silent])];
     assert_eq!(seconds_to_found(&mut start(&walled_surge, &["c"], 2)), ends);
 }

@@ -3,7 +3,7 @@
 use protocol::MembershipCommand;
 
 use super::founding::Lookup::{self, Fails, Lists};
-use super::founding::{at, found, start_with};
+use super::founding::{at, found, found_after, refused, start_with};
 use super::node::WithoutMajority::Serve;
 use super::node::{Node, after, cluster, local, settings, voter};
 use crate::Answer::{Closed, Silent};
@@ -60,7 +60,8 @@ fn a_failed_member_is_missing_while_a_seed_lists_it() {
     node.machine.handle_found(found(&[Lists(vec![at("a"), at("b"), Closed])]));
     assert!(progress_after(&mut node, 1).missing.is_empty(), "it may restart");
     assert_eq!(progress_after(&mut node, 5 * RETURN_WITHIN).missing, ["c at 192.0.2.3:7"]);
-    node.machine.handle_found(found(&[Fails]));
+    node.machine
+        .handle_found(found_after(found(&[Lists(vec![at("a"), at("b"), Closed])]), &[Fails]));
     assert_eq!(progress_after(&mut node, 1).missing, ["c at 192.0.2.3:7"], "DNS says nothing");
     node.machine.handle_found(found(&listing(&["a", "b"])));
     assert!(is_all_well(&progress_after(&mut node, 0)));
@@ -130,8 +131,9 @@ fn a_member_that_has_left_is_not_missing() {
     let incarnation = node.incarnation_of("b");
     node.commit(&after(node.snapshot(), &MembershipCommand::Drain { incarnation }));
     fail(&mut node, "b");
-    for seeds in [Lists(vec![at("a"), Silent]), Fails] {
-        node.machine.handle_found(found(&[seeds]));
+    let silent = found(&[Lists(vec![at("a"), Silent])]);
+    for results in [silent.clone(), found_after(silent, &[Fails])] {
+        node.machine.handle_found(results);
         let progress = progress_after(&mut node, RETURN_WITHIN);
         assert!(progress.missing.is_empty() && !progress.has_shrunk);
     }
@@ -162,6 +164,29 @@ fn a_forgotten_address_counts_again_once_a_node_has_answered_there() {
     fail(&mut node, "b");
     node.machine.handle_found(found(&[Lists(vec![at("a"), Silent])]));
     assert_eq!(progress_after(&mut node, 5 * RETURN_WITHIN).missing, ["b at 192.0.2.2:7"]);
+}
+
+#[test]
+fn a_stranger_at_a_retired_seed_is_reported_if_it_lasts() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    fail(&mut node, "c");
+    assert!(node.machine.forget("192.0.2.3:7".to_owned()));
+    assert!(is_all_well(&progress_after(&mut node, RETURN_WITHIN)));
+    node.machine.handle_found(found(&[Lists(vec![at("a"), at("b"), refused()])]));
+    assert!(is_all_well(&progress_after(&mut node, 1)), "DNS may lag behind");
+    let risk = progress_after(&mut node, ROLLOUT_GRACE.as_secs()).isolation.unwrap();
+    assert!(risk.contains("a foreign seed") && risk.contains("another secret"), "{risk}");
+    node.machine.handle_found(found(&listing(&["a", "b"])));
+    assert!(is_all_well(&progress_after(&mut node, 0)));
+}
+
+#[test]
+fn a_lasting_fault_of_dns_is_reported_although_the_addresses_are_kept() {
+    let seeds = listing(&["a", "b"]);
+    let mut node = leader_of(&["a", "b"], &seeds);
+    node.machine.handle_found(found_after(found(&seeds), &[Fails]));
+    let risk = progress_after(&mut node, ROLLOUT_GRACE.as_secs()).isolation.unwrap();
+    assert!(risk.contains("cannot resolve"), "{risk}");
 }
 
 #[test]

@@ -264,6 +264,7 @@ pub(super) fn local(name: &str) -> LocalNode {
         zone: "".into(),
         start: START,
         foreign_log_expires: None,
+        resumes_alone: false,
     }
 }
 

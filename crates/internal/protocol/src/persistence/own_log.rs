@@ -134,7 +134,10 @@ pub struct OwnLog {
     retry_at: Time,
     /// When this process last took part in its cluster, or knew none.
     active_at: Time,
+    /// When an earlier process last served with this log.
+    served: Time,
     has_restored: bool,
+    resumes_alone: bool,
     report: LogReport,
 }
 
@@ -162,7 +165,9 @@ impl OwnLog {
             step: None,
             retry_at: Time(0),
             active_at: now,
+            served: found.served,
             has_restored: false,
+            resumes_alone: false,
             report: LogReport::default(),
         };
         let verdict = match own.summary.history.view {
@@ -191,6 +196,8 @@ impl OwnLog {
         let mut stop = Stop::new(view, served, *is_redundant, processes, recent);
         let ran_alone = stop.missing(processes, &Processes::new()).is_empty();
         self.has_restored = ran_alone && !HybridClock::is_skewed(served, now);
+        let is_brief = now.since(served) < self.policy.wait_ms;
+        self.resumes_alone = self.has_restored && (is_brief || processes.unsettled().count() == 0);
         if !self.has_restored {
             stop.sessions = sessions;
         }
@@ -222,10 +229,21 @@ impl OwnLog {
         !self.members.is_empty()
     }
 
-    /// True if this process has taken over sessions from its log, or may yet.
+    /// True if a peer's time would cost the sessions of this log. A later time may expire them, and
+    /// they are not restored before the time at which they were written.
+    // Rule start-at-cluster-time (H5).
     #[must_use]
-    pub fn brings_sessions(&self) -> bool {
-        self.has_restored || !self.summary.stops.is_empty()
+    pub fn refuses_time(&self, offered: Time, now: Time) -> bool {
+        let brings_sessions = self.has_restored || !self.summary.stops.is_empty();
+        brings_sessions && (offered > now || HybridClock::is_skewed(self.served, offered))
+    }
+
+    /// True if the node ran alone, and keeps its sessions. After a long stop, all other members must
+    /// also have left in order: a member that only fell silent may have taken many logouts since.
+    // Rule no-second-cluster (G11).
+    #[must_use]
+    pub const fn resumes_alone(&self) -> bool {
+        self.resumes_alone
     }
 
     /// The id of the sessions that must be passed to the shards now.

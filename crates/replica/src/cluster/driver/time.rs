@@ -29,8 +29,7 @@ impl Driver {
         if !is_first || self.has_joined() || self.is_member() {
             return;
         }
-        // One founder with a wrong clock must not expire what all logs restore.
-        if sent > self.clock.now() && self.log.as_ref().is_some_and(|log| log.brings_sessions()) {
+        if self.log.as_ref().is_some_and(|log| log.refuses_time(sent, self.clock.now())) {
             return;
         }
         let link = self.endpoint.status().into_iter().find(|status| status.name == *peer);

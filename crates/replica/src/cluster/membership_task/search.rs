@@ -8,7 +8,7 @@ use std::time::Duration;
 use membership_machine::{Answer, LookupError, SearchResults, Wanted};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior};
 use transport::{Endpoint, IdentifyError, Obstacle};
 
 use super::keyed_tasks::KeyedTasks;
@@ -17,8 +17,6 @@ use crate::config::Address;
 
 /// A DNS name may have many addresses; no more than these are tried.
 const ADDRESSES_PER_SEED_MAX: usize = 64;
-
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How glibc, macOS, musl and Windows say that a name has no address. The standard library gives
 /// only the text of the error. Any other text counts as a failure of the name server.
@@ -70,6 +68,10 @@ impl Search {
 
     pub(super) fn set_wanted(&self, wanted: Wanted) {
         self.wanted.send_replace(wanted);
+    }
+
+    pub(super) const fn results(&self) -> &SearchResults {
+        &self.reported
     }
 
     /// Waits for results that differ from the last ones. Cancel safe.
@@ -164,17 +166,13 @@ async fn resolve(target: String) -> Result<Vec<SocketAddr>, LookupError> {
         Ok(seed) => seed,
         Err(error) => return Err(LookupError { message: error.to_string(), is_definite: true }),
     };
-    let resolved = tokio::net::lookup_host((seed.host(), seed.port()));
-    match timeout(RESOLVE_TIMEOUT, resolved).await {
-        Ok(Ok(addresses)) => Ok(addresses.take(ADDRESSES_PER_SEED_MAX).collect()),
-        Ok(Err(error)) => {
+    // The resolver has time limits of its own. glibc asks its second name server only after 5 s.
+    match tokio::net::lookup_host((seed.host(), seed.port())).await {
+        Ok(addresses) => Ok(addresses.take(ADDRESSES_PER_SEED_MAX).collect()),
+        Err(error) => {
             let message = error.to_string();
             let is_definite = NO_SUCH_NAME.iter().any(|words| message.contains(words));
             Err(LookupError { message, is_definite })
-        }
-        Err(_) => {
-            let message = "the name server does not answer".to_owned();
-            Err(LookupError { message, is_definite: false })
         }
     }
 }

@@ -1,12 +1,11 @@
 //! The loop around the [`MembershipMachine`]: it gathers the inputs and carries out the actions.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use membership::RaftStore;
 use membership_machine::{
-    Action, ClusterSnapshot, LocalLog, LocalNode, MembershipMachine, MembershipMessage, NewGroup,
-    Observation, ObservedConnection, Progress, ProposalKind, ProposeError, RaftNode,
+    Action, Answer, ClusterSnapshot, LocalLog, LocalNode, MembershipMachine, MembershipMessage,
+    NewGroup, Observation, ObservedConnection, Progress, ProposalKind, ProposeError, RaftNode,
     RestoreProgress, SearchResults, Settings, ShardStatus, Stage, TICK,
 };
 use protocol::{MemberName, MembershipCommand};
@@ -240,8 +239,7 @@ impl MembershipTask {
                 return self.handle_message(&peer, &bytes);
             }
             Input::Event(MembershipEvent::Connected(peer)) => {
-                let links = self.driver.endpoint.status();
-                self.correct_address(links.iter().filter_map(|link| link.remote));
+                self.correct_address();
                 self.machine.handle_connected(member_name(&peer), &self.shard_status());
             }
             Input::Event(MembershipEvent::Disconnected(peer)) => {
@@ -250,7 +248,7 @@ impl MembershipTask {
             }
             Input::Event(MembershipEvent::Changed) => {}
             Input::Found(found) => {
-                self.correct_address(found.resolved.values().flatten().copied());
+                self.correct_address();
                 self.machine.handle_found(found);
             }
             Input::Proposed(kind, result) => self.machine.handle_proposed(kind, &result),
@@ -264,11 +262,21 @@ impl MembershipTask {
         Next::Advance
     }
 
-    /// Replaces a guessed address by the source of the route to these seeds or peers.
-    fn correct_address(&mut self, others: impl Iterator<Item = SocketAddr>) {
-        if self.machine.local().is_address_guessed
-            && let Some(address) = own_address_towards(self.driver.endpoint.local_addr(), others)
-        {
+    /// Replaces a guessed address, once a seed or a peer answers.
+    fn correct_address(&mut self) {
+        if !self.machine.local().is_address_guessed {
+            return;
+        }
+        let endpoint = &self.driver.endpoint;
+        let found = self.search.results();
+        let mut answering = Vec::from_iter(endpoint.status().iter().filter_map(|link| link.remote));
+        for (address, answer) in &found.answers {
+            if matches!(answer, Answer::Node(_)) {
+                answering.push(*address);
+            }
+        }
+        let seeds = Vec::from_iter(found.resolved.values().flatten().copied());
+        if let Some(address) = own_address_towards(endpoint.local_addr(), &answering, &seeds) {
             self.machine.handle_address(address);
         }
     }

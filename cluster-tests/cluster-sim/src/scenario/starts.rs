@@ -1,0 +1,127 @@
+//! How long a start keeps a new visitor waiting, whose framework first reads an unknown key.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use test_support::wait::wait_for_within;
+use virtual_os::dns;
+
+use super::{SECOND, in_turn, keys};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, RETURN_WITHIN};
+use crate::users::Users;
+
+/// Waits until every node is ready, and says that an unknown key does not exist.
+fn await_new_visitor(cluster: &Cluster, limit: Duration) -> Result<()> {
+    let began = Instant::now();
+    wait_for_within("all nodes serve a new visitor", limit, SECOND / 4, || {
+        cluster.refresh_names();
+        for node in cluster.running() {
+            if !cluster.is_ready(node) || keys::get(cluster, node, 0).is_err() {
+                return None;
+            }
+        }
+        Some(())
+    })?;
+    tracing::info!("a new visitor is served after {:.1?}", began.elapsed());
+    Ok(())
+}
+
+pub(super) fn ready_only_dns(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "2m");
+    cluster.set_listing(Listing::Ready);
+    (0..3).try_for_each(|node| cluster.start(node))?;
+    await_new_visitor(cluster, 35 * SECOND)?;
+    cluster.check_health(&[0, 1, 2])
+}
+
+/// The other machine is off.
+pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "2m");
+    cluster.set_seeds(0..2);
+    cluster.network.switch_off(cluster.address(1));
+    cluster.start(0)?;
+    await_new_visitor(cluster, 122 * SECOND)
+}
+
+/// The same with session logs. The other machine returns with sessions that have ended meanwhile.
+// Tests rule no-second-cluster (G11).
+pub(super) fn after_running_alone(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.return_within", "2m");
+    cluster.keep_logs();
+    cluster.set_seeds(0..2);
+    cluster.form(2)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    sleep(SECOND);
+    let (end, stop_s) = in_turn(cluster, &[(End::PowerLoss, 5), (End::Sigterm, 600)]);
+    cluster.end(&[1], end)?;
+    cluster.network.switch_off(cluster.address(1));
+    cluster.await_health(HEALS_WITHIN)?;
+    users.end_all_confirmed(cluster, 0, 5)?;
+    cluster.end(&[0], end)?;
+    sleep(stop_s * SECOND);
+    cluster.start(0)?;
+    await_new_visitor(cluster, 12 * SECOND)?;
+    users.check(cluster)?;
+    cluster.start(1)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// A node has run alone only because it was cut off. Users sign out during its long stop, and its
+/// network comes up late.
+// Tests rule no-second-cluster (G11).
+pub(super) fn long_after_a_cut(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.set_seeds(0..2);
+    cluster.form(2)?;
+    let mut users = Users::signed_in(cluster, 20)?;
+    cluster.partition(&[0]);
+    cluster.await_health_of(&[0], HEALS_WITHIN)?;
+    cluster.end(&[0], End::PowerLoss)?;
+    sleep(RETURN_WITHIN + SECOND);
+    users.end_all_confirmed(cluster, 1, 5)?;
+    cluster.start(0)?;
+    sleep(RETURN_WITHIN - 5 * SECOND);
+    ensure!(!cluster.is_ready(0), "it serves sessions that have ended");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    users.check(cluster)
+}
+
+/// Two nodes outnumber a silent seed, and found a cluster early. That seed has a session.
+// Tests rule unknown-is-not-absent (V16).
+pub(super) fn beside_a_hidden_cluster(cluster: &Cluster) -> Result<()> {
+    cluster.set_seeds(0..3);
+    cluster.form(1)?;
+    let mut client = Client::new();
+    cluster.get(&mut client, 0, "/login?user=ada")?;
+    cluster.partition(&[0]);
+    (1..3).try_for_each(|node| cluster.start(node))?;
+    cluster.await_health_of(&[1, 2], HEALS_WITHIN)?;
+    sleep(10 * SECOND);
+    let status = cluster.get(&mut client, 2, "/count")?.status;
+    ensure!(status == 503, "not all seeds have answered, and an unknown session gets {status}");
+    cluster.partition(&[]);
+    for _ in 0..150 {
+        match cluster.get(&mut client, 2, "/count")?.status {
+            200 => return await_new_visitor(cluster, 5 * SECOND),
+            503 => sleep(SECOND / 10),
+            status => anyhow::bail!("during the merge, the session gets {status}"),
+        }
+    }
+    anyhow::bail!("the session does not return")
+}
+
+/// Fixed members have no seeds, and look a name up when they dial it.
+pub(super) fn fixed_members_with_slow_lookups(cluster: &Cluster) -> Result<()> {
+    cluster.fix_members(2);
+    cluster.set("cluster.members", format_args!("{{ n1 = 'node1:7001', n2 = 'node2:7001' }}"));
+    cluster.set_listing(Listing::OwnNames);
+    dns::set_query_time(6 * SECOND);
+    (0..2).try_for_each(|node| cluster.start(node))?;
+    cluster.await_status(0, "it has a link", |it| it.peers.iter().any(|it| it.rtt_us.is_some()))?;
+    await_new_visitor(cluster, HEALS_WITHIN)
+}
