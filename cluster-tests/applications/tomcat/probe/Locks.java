@@ -1,4 +1,5 @@
 import jakarta.servlet.http.HttpSession;
+import java.io.Serializable;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -11,6 +12,17 @@ import java.util.concurrent.locks.ReentrantLock;
 
 /** Pages that hold locks inside of their session. */
 final class Locks {
+    /** Notes the threads that serialise it. */
+    private static final class Witness implements Serializable {
+        private static final long serialVersionUID = 1L;
+        private final transient List<Thread> threads = new Vector<>();
+
+        private Object writeReplace() {
+            threads.add(Thread.currentThread());
+            return "witness";
+        }
+    }
+
     private static final int A = Pair.A;
     private static final int B = Pair.B;
 
@@ -32,8 +44,12 @@ final class Locks {
                 pair -> lockInBean(pair, "page:locked"));
         comparisons.both("locks: a request keeps its lock across a new id", "",
                 pair -> lockInBean(pair, "rotate"));
+        comparisons.both("locks: a call does not wait for the old value", "[]", Locks::replaced);
         Probe.check("locks: a Vector is stored before a flush", this::flushedVector);
         Probe.check("locks: what a worker sets under a lock is stored afterwards", this::worker);
+        Probe.check("locks: a slow request delays no change under nested locks", this::nestedLocks);
+        Probe.check("locks: a locked value does not delay its successor", this::successor);
+        Probe.check("locks: no thread of a stopped manager is kept busy", this::renewedThreads);
     }
 
     @SuppressWarnings("unchecked")
@@ -82,6 +98,25 @@ final class Locks {
         Probe.await("the reader ends", reader::isDone);
         site.application(A).released.release();
         return reader.get();
+    }
+
+    /** Comparing the two Vectors would take the monitor of the old one. */
+    private static Object replaced(Pair pair) throws Exception {
+        Site site = pair.deploy();
+        Browser browser = site.browserWith("x", new Vector<>(List.of(1)));
+        site.addPage("slow", (session, steps) -> {
+            synchronized (list(session, "x")) {
+                steps.take("hold");
+                session.getAttribute("x");
+            }
+        });
+        site.addPage("replace", (session, steps) -> session.setAttribute("x", new Vector<>()));
+        browser.runInBackground(A, "page:slow");
+        Comparisons.awaitHold(site, A);
+        Future<String> writer = browser.runInBackground(A, "page:replace");
+        Probe.await("the writer ends", writer::isDone);
+        site.application(A).released.release();
+        return writer.get() + browser.run(B, "get:x");
     }
 
     /** The list holds its own monitor while it writes its elements. */
@@ -159,6 +194,46 @@ final class Locks {
         site.application(A).released.release();
         Probe.expect("ok [1, 2]", browser.run(A, "page:held") + " " + browser.run(B, "get:x"));
         site.application(A).released.release();
+    }
+
+    private void nestedLocks() throws Exception {
+        Site site = ours.deploy();
+        Browser browser = site.browserWith("x", Collections.synchronizedList(new ArrayList<>()));
+        site.addPage("row", (session, steps) -> list(session, "x").add(new Vector<>()));
+        Future<String> slow = browser.runInBackground(A, "names hold");
+        Comparisons.awaitHold(site, A);
+        browser.run(A, "page:row");
+        browser.run(A, "page:row");
+        String found = browser.run(B, "get:x");
+        site.application(A).released.release();
+        slow.get();
+        Probe.expect("[[], []]", found);
+    }
+
+    private void successor() throws Exception {
+        Site site = ours.deploy();
+        Browser browser = site.browserWith("x", new StringBuffer("old"));
+        HttpSession session = site.manager(A).findSession(browser.id()).getSession();
+        synchronized (session.getAttribute("x")) {
+            site.addPage("touch", (same, steps) -> same.getAttribute("x"));
+            browser.run(A, "page:touch");
+            session.setAttribute("x", new StringBuffer("new"));
+            Probe.expect("new", browser.run(B, "get:x"));
+        }
+    }
+
+    /** A thread refers to the classes that have started it, and ends only if it is idle. */
+    private void renewedThreads() throws Exception {
+        Site site = ours.deploy().withoutBackground();
+        Browser browser = site.browserWith("x", "old");
+        Witness before = new Witness();
+        Witness after = new Witness();
+        for (Witness witness : List.of(before, after)) {
+            site.restartManager(A);
+            site.manager(A).findSession(browser.id()).getSession().setAttribute("x", witness);
+            Probe.await("it is serialised", () -> !witness.threads.isEmpty());
+        }
+        Probe.require(Collections.disjoint(before.threads, after.threads), "a thread serves both");
     }
 
     private void worker() throws Exception {

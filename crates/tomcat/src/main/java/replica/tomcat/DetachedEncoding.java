@@ -6,7 +6,6 @@ import java.util.Vector;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.BooleanSupplier;
@@ -23,14 +22,7 @@ final class DetachedEncoding {
 
     private static final String THREAD_NAME = "replica-encoding";
 
-    /** A value that is locked occupies one thread. Idle threads end after a minute. */
-    private static final Executor THREADS = Executors.newCachedThreadPool(work -> {
-        Thread thread = new Thread(null, work, THREAD_NAME, 0, false);
-        thread.setContextClassLoader(DetachedEncoding.class.getClassLoader());
-        thread.setDaemon(true);
-        return thread;
-    });
-
+    private final Executor threads;
     private final CompletableFuture<byte[]> result;
     private final BooleanSupplier isUnused;
     private volatile Thread thread;
@@ -43,12 +35,21 @@ final class DetachedEncoding {
      * @param encoder serialises the value, and shows each part to its argument first
      * @param isUnused whether no request can hold a lock inside of the value
      */
-    DetachedEncoding(Function<Consumer<Object>, byte[]> encoder, BooleanSupplier isUnused) {
+    DetachedEncoding(Executor threads, Function<Consumer<Object>, byte[]> encoder,
+            BooleanSupplier isUnused) {
+        this.threads = threads;
         this.isUnused = isUnused;
         this.result = CompletableFuture.supplyAsync(() -> {
             thread = Thread.currentThread();
             return encoder.apply(this::refuseSecondLock);
-        }, THREADS);
+        }, threads);
+    }
+
+    static Thread newThread(Runnable work) {
+        Thread thread = new Thread(null, work, THREAD_NAME, 0, false);
+        thread.setContextClassLoader(DetachedEncoding.class.getClassLoader());
+        thread.setDaemon(true);
+        return thread;
     }
 
     /** Returns false if the value is locked. Only our own threads wait on: they hold no lock. */
@@ -75,7 +76,7 @@ final class DetachedEncoding {
 
     void abandon(Runnable whenUnlocked) {
         isAbandoned = true;
-        result.whenCompleteAsync((bytes, failure) -> whenUnlocked.run(), THREADS);
+        result.whenCompleteAsync((bytes, failure) -> whenUnlocked.run(), threads);
     }
 
     /** A request may hold the inner lock, and wait for the outer one. */

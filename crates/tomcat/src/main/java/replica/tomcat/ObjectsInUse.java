@@ -28,11 +28,25 @@ final class ObjectsInUse {
     synchronized Object use(String field, Object value) {
         Map<RequestScope, Object> users = objects.computeIfAbsent(field, key -> new WeakHashMap<>(2));
         RequestScope scope = RequestScope.current();
-        return scope == null ? value : users.computeIfAbsent(scope, key -> value);
+        users.putIfAbsent(scope, value);
+        return scope == null ? value : users.get(scope);
     }
 
+    /** True if this request has got the object, and each other user is a finished request. */
+    synchronized boolean isUsedOnlyBy(Object value, RequestScope scope) {
+        Set<RequestScope> running = new HashSet<>();
+        for (String field : objects.keySet()) {
+            if (has(field, value)) {
+                running.addAll(objects.get(field).keySet());
+            }
+        }
+        running.removeIf(user -> user != null && user.isFinished);
+        return running.size() == 1 && running.contains(scope);
+    }
+
+    /** Compares identities, because {@code equals} may wait for a lock of the application. */
     synchronized boolean has(String field, Object value) {
-        return objects.containsKey(field) && objects.get(field).containsValue(value);
+        return objects.getOrDefault(field, Map.of()).values().stream().anyMatch(kept -> kept == value);
     }
 
     /** After a call of setAttribute or removeAttribute, no request keeps another value. */

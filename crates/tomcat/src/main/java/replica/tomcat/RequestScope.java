@@ -81,7 +81,7 @@ final class RequestScope {
     static void join(SessionSync session) {
         RequestScope scope = CURRENT.get();
         if (scope != null) {
-            scope.sessions.putIfAbsent(session, session.reverts());
+            scope.sessions.putIfAbsent(session, session.reverts);
         }
     }
 

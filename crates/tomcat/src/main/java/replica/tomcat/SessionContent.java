@@ -139,6 +139,9 @@ final class SessionContent {
         }
         synchronized (inUse) {
             calls.add(field);
+            if (value != session.valueOf(field)) {
+                locked.remove(field);
+            }
             if (inUse.has(field, value)) {
                 // The application sets the same object again, so Tomcat must not unbind a later copy.
                 session.assign(field, value);
@@ -355,8 +358,10 @@ final class SessionContent {
         if (earlier != null && !earlier.await()) {
             return BUSY;
         }
-        DetachedEncoding encoding = new DetachedEncoding(visitor -> serialise(change, visitor),
-                () -> inUse.requests() <= (isInValve ? 1 : 0));
+        DetachedEncoding encoding = new DetachedEncoding(manager.codec().threads,
+                visitor -> serialise(change, visitor),
+                () -> inUse.requests() <= (isInValve ? 1 : 0)
+                        || (isInValve && inUse.isUsedOnlyBy(change.value, scope)));
         if (encoding.await()) {
             return encoding.bytes();
         }
@@ -449,7 +454,7 @@ final class SessionContent {
             if (value == null || session.isFiltered(field, value)) {
                 return leftOut;
             }
-            byte[] baseline = ObjectState.isMutable(value) ? codec.encode(value) : stored;
+            byte[] baseline = ObjectState.isMutable(value) ? codec.encode(value, part -> {}) : stored;
             if (hasIdentity(field, value)) {
                 baseline = withIdentity(baseline, identity == null ? newIdentity() : identity);
             }

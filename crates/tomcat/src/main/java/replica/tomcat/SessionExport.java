@@ -22,8 +22,8 @@ final class SessionExport {
     /** Bounds the memory for warnings that are logged once. */
     private static final int WARNINGS_MAX = 1_000;
 
+    final SessionStore store;
     private final Context context;
-    private final SessionStore store;
     private final ValueCodec codec;
     private final Set<String> warnedFields = ConcurrentHashMap.newKeySet();
 
@@ -37,14 +37,6 @@ final class SessionExport {
     boolean hasEndedOnNode(Session session) {
         String id = session.getIdInternal();
         return store.hasLoggedOut(id, session.getCreationTimeInternal()) || store.nextId(id) != null;
-    }
-
-    void delete(String id) {
-        store.delete(id);
-    }
-
-    void logOut(String id, long created) {
-        store.logOut(id, created);
     }
 
     /** True if a {@link ReplicaManager} has used the session. */
@@ -146,7 +138,7 @@ final class SessionExport {
         for (Map.Entry<String, Object> value : values.entrySet()) {
             try {
                 if (value.getValue() != null) {
-                    fields.put(value.getKey(), codec.encode(value.getValue()));
+                    fields.put(value.getKey(), codec.encode(value.getValue(), part -> {}));
                 }
             } catch (IOException | RuntimeException | LinkageError | StackOverflowError e) {
                 warn(value.getKey(), e.toString());

@@ -85,10 +85,6 @@ final class SessionRecord {
         return null;
     }
 
-    String id() {
-        return id;
-    }
-
     SessionTimer timer() {
         return timer;
     }
@@ -99,7 +95,7 @@ final class SessionRecord {
 
     /** False means that the session may have changed or ended, and needs a {@link #read}. */
     boolean isCurrent() {
-        if (!isTraceable || sum(sizes.values()) <= SMALL_BYTES_MAX) {
+        if (!isTraceable || sizes.values().stream().mapToLong(size -> size).sum() <= SMALL_BYTES_MAX) {
             return false;
         }
         Outline outline = store.outline(id, List.copyOf(markers.keySet()));
@@ -298,13 +294,5 @@ final class SessionRecord {
     private static byte[] newMarker() {
         ByteBuffer marker = ByteBuffer.allocate(SERIALISED_NULL.length + Long.BYTES);
         return marker.put(SERIALISED_NULL).putLong(ThreadLocalRandom.current().nextLong()).array();
-    }
-
-    private static long sum(Collection<Integer> numbers) {
-        long sum = 0;
-        for (int number : numbers) {
-            sum += number;
-        }
-        return sum;
     }
 }

@@ -47,7 +47,7 @@ final class SessionSync {
     private volatile NodeUnavailableException lastFailure;
 
     /** How often a failure has undone changes, which may be those of a parallel request. */
-    private volatile int reverts;
+    volatile int reverts;
 
     /** The id has become invalid during a request, so the end of that request checks again. */
     private volatile boolean isStale;
@@ -99,10 +99,6 @@ final class SessionSync {
 
     boolean isStored() {
         return record.isStored();
-    }
-
-    int reverts() {
-        return reverts;
     }
 
     /** Reads what other Tomcats have changed, also the id. Returns false after the session's end. */

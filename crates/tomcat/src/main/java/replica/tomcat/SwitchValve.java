@@ -162,7 +162,7 @@ public final class SwitchValve extends ValveBase {
                 if (session != null) {
                     export.copy(session, before);
                 } else if (!export.isTakenOver(id)) {
-                    export.delete(id);
+                    export.store.delete(id);
                 }
                 return;
             }
@@ -214,7 +214,7 @@ public final class SwitchValve extends ValveBase {
         @Override
         public void sessionIdChanged(HttpSessionEvent event, String oldId) {
             if (isActive()) {
-                delete(oldId, () -> export.delete(oldId));
+                delete(oldId, () -> export.store.delete(oldId));
             }
         }
 
@@ -235,7 +235,7 @@ public final class SwitchValve extends ValveBase {
          */
         private void logOut(String id, long created, boolean isFromOtherTomcat) {
             if (!isFromOtherTomcat || !export.isTakenOver(id)) {
-                export.logOut(id, created);
+                export.store.logOut(id, created);
             }
         }
     }

@@ -6,6 +6,8 @@ import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.io.ObjectInputStream;
 import java.io.ObjectOutputStream;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
 import java.util.function.Consumer;
 import java.util.regex.Pattern;
 import org.apache.catalina.Context;
@@ -41,6 +43,9 @@ final class ValueCodec {
             "org\\.apache\\.catalina\\.realm\\.GenericPrincipal\\$SerializablePrincipal",
             "org\\.apache\\.tomcat\\.util\\.buf\\.(AbstractChunk|ByteChunk)");
 
+    /** A thread keeps the application's classes until it has idled for a minute, so none is shared. */
+    final Executor threads = Executors.newCachedThreadPool(DetachedEncoding::newThread);
+
     private final Context context;
     private final Pattern attributeClasses;
     private final Pattern loginClasses;
@@ -50,10 +55,6 @@ final class ValueCodec {
         this.context = context;
         this.attributeClasses = filter;
         this.loginClasses = filter == null ? null : Pattern.compile(LOGIN_CLASSES + "|" + filter);
-    }
-
-    byte[] encode(Object value) throws IOException {
-        return encode(value, part -> {});
     }
 
     /** The visitor sees each part of the value before that part is written. */

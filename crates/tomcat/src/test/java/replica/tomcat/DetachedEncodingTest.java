@@ -13,7 +13,7 @@ class DetachedEncodingTest {
     private final byte[] value = {1};
 
     private DetachedEncoding start() {
-        return new DetachedEncoding(visitor -> {
+        return new DetachedEncoding(work -> DetachedEncoding.newThread(work).start(), visitor -> {
             synchronized (value) {
                 return value;
             }
