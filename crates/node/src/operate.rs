@@ -106,12 +106,12 @@ fn identity(args: &OperateArgs) -> Result<OperatorIdentity> {
     let from_secret = match (&args.certificate, &args.config) {
         (Some(_), _) => None,
         (None, Some(file)) => Config::load(file)?.operator_identity()?,
+        // A file that happens to lie here must not stop a command for another node.
+        (None, None) if args.node.is_some() && Path::new(OPERATOR_FOLDER).exists() => {
+            operator_from_env()?
+        }
         (None, None) => match operator_from(Source::of(None).file()) {
-            // A file that happens to lie here must not stop a command for another node.
-            Err(error) if args.node.is_some() => match operator_from_env()? {
-                None if !Path::new(OPERATOR_FOLDER).exists() => return Err(error.into()),
-                from_env => from_env,
-            },
+            Err(error) if args.node.is_some() => Some(operator_from_env()?.ok_or(error)?),
             from_file => from_file?,
         },
     };
