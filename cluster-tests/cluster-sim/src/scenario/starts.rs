@@ -55,7 +55,7 @@ pub(super) fn after_running_alone(cluster: &Cluster) -> Result<()> {
     cluster.form(2)?;
     let mut users = Users::signed_in(cluster, 20)?;
     sleep(SECOND);
-    let (end, stop_s) = in_turn(cluster, &[(End::PowerLoss, 5), (End::Sigterm, 600)]);
+    let (end, stop_s) = in_turn(cluster, &[(End::PowerLoss, 5), (End::Sigterm, 30)]);
     cluster.end(&[1], end)?;
     cluster.network.switch_off(cluster.address(1));
     cluster.await_health(HEALS_WITHIN)?;

@@ -196,8 +196,7 @@ impl OwnLog {
         let mut stop = Stop::new(view, served, *is_redundant, processes, recent);
         let ran_alone = stop.missing(processes, &Processes::new()).is_empty();
         self.has_restored = ran_alone && !HybridClock::is_skewed(served, now);
-        let is_brief = now.since(served) < self.policy.wait_ms;
-        self.resumes_alone = self.has_restored && (is_brief || processes.unsettled().count() == 0);
+        self.resumes_alone = self.has_restored && now.since(served) < self.policy.wait_ms;
         if !self.has_restored {
             stop.sessions = sessions;
         }
@@ -238,8 +237,8 @@ impl OwnLog {
         brings_sessions && (offered > now || HybridClock::is_skewed(self.served, offered))
     }
 
-    /// True if the node ran alone, and keeps its sessions. After a long stop, all other members must
-    /// also have left in order: a member that only fell silent may have taken many logouts since.
+    /// True if the node ran alone, keeps its sessions, and has stopped only briefly. During a longer
+    /// stop, another node may have given up waiting for this one, and taken logouts.
     // Rule no-second-cluster (G11).
     #[must_use]
     pub const fn resumes_alone(&self) -> bool {
