@@ -2,6 +2,7 @@
 
 import os
 import sys
+from typing import Any
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
@@ -9,18 +10,22 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from waitress import serve
 
+OWN_CACHE = {"BACKEND": "django.core.cache.backends.dummy.DummyCache"}
+
+setup: dict[str, Any] = {"CACHES": {"default": dict(OWN_CACHE)}}
+exec(os.environ["SETUP_0"], setup)
+if setup["CACHES"]["default"] != OWN_CACHE:
+    sys.exit("the lines of the manual replace the cache of the application")
+sessions = setup["CACHES"]["sessions"]
+if sys.argv[1] != sessions["BACKEND"]:
+    sessions.update(BACKEND=sys.argv[1], OPTIONS={"CONNECTION_POOL_KWARGS": sessions["OPTIONS"]})
+
 settings.configure(
     SECRET_KEY="only for this test",
     ALLOWED_HOSTS=[os.environ["HTTP_HOST"]],
     ROOT_URLCONF=__name__,
     MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
-    SESSION_ENGINE="django.contrib.sessions.backends.cache",
-    CACHES={
-        "default": {
-            "BACKEND": sys.argv[1],
-            "LOCATION": f"redis://{os.environ['REDIS_HOST']}:{os.environ['REDIS_PORT']}/1",
-        }
-    },
+    **{name: value for name, value in setup.items() if name.isupper()},
 )
 
 

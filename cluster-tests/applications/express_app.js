@@ -6,13 +6,11 @@ const events = require("events");
 const net = require("net");
 const cookie = require("cookie");
 const express = require("express");
-const { createClient } = require("redis");
 
-const { HTTP_HOST, HTTP_PORT, REDIS_HOST, REDIS_PORT } = process.env;
+const { HTTP_HOST, HTTP_PORT, SETUP_0 } = process.env;
 const LIFETIME_SECONDS = 600;
 
-const redis = createClient({ url: `redis://${REDIS_HOST}:${REDIS_PORT}` });
-redis.on("error", (error) => console.error(error.message));
+const redis = eval(`${SETUP_0}; client`);
 const app = express();
 
 const newSession = () => ({ id: crypto.randomBytes(24).toString("base64url"), data: {} });
@@ -69,4 +67,4 @@ route("/logout", async (session) => {
   return "ok";
 });
 
-redis.connect().then(() => app.listen(Number(HTTP_PORT), HTTP_HOST));
+redis.once("ready", () => app.listen(Number(HTTP_PORT), HTTP_HOST));

@@ -4,14 +4,10 @@ import os
 import socket
 
 from flask import Flask, request, session
-from flask_session import Session  # type: ignore[import-untyped]
-from redis import Redis
 from waitress import serve
 
 app = Flask(__name__)
-app.config["SESSION_TYPE"] = "redis"
-app.config["SESSION_REDIS"] = Redis(os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))
-Session(app)
+exec(os.environ["SETUP_0"])
 
 
 @app.get("/browse")

@@ -8,15 +8,28 @@ use Illuminate\Session\Middleware\StartSession;
 
 require 'Illuminate/autoload.php';
 
+// The queue and the cache use the default connection, whose socket does not exist here.
+$own = ['REDIS_HOST' => getcwd() . '/own-redis.sock', 'REDIS_PORT' => 0];
+$env = parse_ini_string(getenv('SETUP_2')) + $own;
+$connections = eval('return [' . getenv('SETUP_1') . '];');
+if (array_diff_assoc($own, $env) || isset($connections['default']) || isset($connections['cache'])) {
+    throw new RuntimeException('the lines of the manual move the Redis of the application');
+}
+
 $app = new Application(getcwd());
 $app->instance('config', new Repository([
-    'database' => ['redis' => [
+    'database' => ['redis' => $connections + [
         'client' => 'phpredis',
-        'default' => ['host' => getenv('REDIS_HOST'), 'port' => getenv('REDIS_PORT')],
+        'default' => ['host' => $env['REDIS_HOST'], 'port' => $env['REDIS_PORT']],
     ]],
-    'cache' => ['default' => 'redis', 'stores' => ['redis' => ['driver' => 'redis']]],
+    'cache' => ['default' => 'redis', 'stores' => [
+        'redis' => ['driver' => 'redis'],
+        'locks' => ['driver' => 'redis', 'connection' => $env['SESSION_CONNECTION']],
+    ]],
     'session' => [
-        'driver' => 'redis',
+        'driver' => $env['SESSION_DRIVER'],
+        'connection' => $env['SESSION_CONNECTION'],
+        'block_store' => 'locks',
         'cookie' => 'laravel_session',
         'lifetime' => 120,
         'expire_on_close' => false,

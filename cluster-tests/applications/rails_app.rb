@@ -13,9 +13,7 @@ class Shop < Rails::Application
   config.logger = Logger.new($stderr)
   config.log_level = :warn
   config.secret_key_base = 'only for this test'
-  config.session_store :redis_store,
-                       servers: ["redis://#{ENV['REDIS_HOST']}:#{ENV['REDIS_PORT']}/2/session"],
-                       expire_after: 5400
+  eval ENV.fetch('SETUP_0')
   routes.append do
     %w[browse login me visit logout].each { |action| get "/#{action}", to: "pages##{action}" }
   end

@@ -2,11 +2,12 @@
 // Symfony with sessions in Redis. Each request locks its session, and /me shares that lock.
 
 use Symfony\Component\HttpFoundation\Session\Session;
-use Symfony\Component\HttpFoundation\Session\Storage\Handler\RedisSessionHandler;
+use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
 use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
 use Symfony\Component\Lock\LockFactory;
 use Symfony\Component\Lock\Store\RedisStore;
 
+require 'Symfony/Component/Cache/autoload.php';
 require 'Symfony/Component/HttpFoundation/autoload.php';
 require 'Symfony/Component/Lock/autoload.php';
 
@@ -19,7 +20,8 @@ $lock = (new LockFactory(new RedisStore($redis)))->createLock('lock:' . ($_COOKI
 if (!($path === '/me' ? $lock->acquireRead() : $lock->acquire()) || !$lock->isAcquired()) {
     throw new RuntimeException('the lock of the session is not free');
 }
-$session = new Session(new NativeSessionStorage([], new RedisSessionHandler($redis)));
+preg_match('/handler_id: "(.*)"/', getenv('SETUP_3'), $handler);
+$session = new Session(new NativeSessionStorage([], SessionHandlerFactory::createHandler($handler[1])));
 $session->start();
 
 function me(Session $session): string

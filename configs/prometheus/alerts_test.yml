@@ -79,3 +79,21 @@ tests:
           - exp_labels: {instance: alone, kind: few_copies}
             exp_annotations:
               summary: "alone reports few_copies: its /health says what to do"
+  # A first refusal, a further one, an old one, and the probes of a client.
+  - interval: 1m
+    input_series:
+      - {series: 'replica_resp_unknown_commands_total{instance="first", command="rpush"}', values: _x15 1x5}
+      - {series: 'replica_resp_unknown_commands_total{instance="again", command="watch"}', values: 1x15 2x5}
+      - {series: 'replica_resp_unknown_commands_total{instance="good", command="rpush"}', values: 1x20}
+      - {series: 'replica_resp_unknown_commands_total{instance="good", command="other"}', values: _x15 0x5}
+      - {series: 'replica_resp_unknown_commands_total{instance="good", command="cluster"}', values: _x15 1+1x5}
+    alert_rule_test:
+      - alertname: RedisCommandMissing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: first, command: rpush}
+            exp_annotations:
+              summary: "first refuses rpush: keep queues and caches on a Redis"
+          - exp_labels: {instance: again, command: watch}
+            exp_annotations:
+              summary: "again refuses watch: keep queues and caches on a Redis"

@@ -27,6 +27,7 @@ pub enum Application {
     Flask,
     Django,
     DjangoRedis,
+    Fastapi,
     Php,
     PhpLocks,
     Laravel,
@@ -52,7 +53,34 @@ impl Application {
 
     /// Starts one instance for each address of a Redis, and waits until they listen.
     pub fn start(self, stores: &[SocketAddr]) -> Result<Instances> {
-        Instances::start(stores, |http| self.command(http))
+        let blocks = self.documented_setup()?;
+        Instances::start(stores, |http, store| {
+            let mut command = self.command(http);
+            for (number, block) in blocks.iter().enumerate() {
+                let block = block.replace("6379", &store.port().to_string());
+                let block = block.replace("127.0.0.1", &store.ip().to_string());
+                command.env(format!("SETUP_{number}"), block);
+            }
+            command
+        })
+    }
+
+    /// The code blocks of its section in the manual.
+    fn documented_setup(self) -> Result<Vec<&'static str>> {
+        const PAGE: &str = include_str!("../../../docs/use/other-languages.md");
+        let heading = match self {
+            Self::Flask => "Flask",
+            Self::Django | Self::DjangoRedis => "Django",
+            Self::Fastapi => "FastAPI",
+            Self::Php | Self::PhpLocks | Self::Laravel | Self::Symfony => "PHP",
+            Self::Rails => "Rails",
+            Self::Express => "Express",
+            Self::TowerSessions | Self::ActixSession => return Ok(Vec::new()),
+        };
+        let section = PAGE.split("\n### ").find(|section| section.starts_with(heading));
+        let section = section.with_context(|| format!("the manual has no section {heading}"))?;
+        let blocks = section.split("```").skip(1).step_by(2);
+        Ok(blocks.filter_map(|block| Some(block.split_once('\n')?.1)).collect())
     }
 
     fn command(self, http: SocketAddr) -> Command {
@@ -73,6 +101,7 @@ impl Application {
             Self::Flask => with(&python, &[&file("flask_app.py")]),
             Self::Django => django("django.core.cache.backends.redis.RedisCache"),
             Self::DjangoRedis => django("django_redis.cache.RedisCache"),
+            Self::Fastapi => with(&python, &[&file("fastapi_app.py")]),
             Self::Php => php("php_app.php", "redis.session.locking_enabled=0"),
             Self::PhpLocks => php("php_app.php", "redis.session.locking_enabled=1"),
             Self::Laravel => php("laravel_app.php", "error_log=/dev/stderr"),
@@ -85,16 +114,16 @@ impl Application {
 }
 
 impl Instances {
-    /// Starts a program for each address of a Redis. `command_for` takes its own address.
+    /// Starts a program for each address of a Redis. `command_for` takes its own address and that one.
     pub(crate) fn start(
         stores: &[SocketAddr],
-        command_for: impl Fn(SocketAddr) -> Command,
+        command_for: impl Fn(SocketAddr, SocketAddr) -> Command,
     ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let addresses = free_tcp_ports(stores.len())?;
         let mut processes = Vec::new();
         for (http, store) in addresses.iter().zip(stores) {
-            let mut command = command_for(*http);
+            let mut command = command_for(*http, *store);
             for (name, address) in [("HTTP", http), ("REDIS", store)] {
                 command.env(format!("{name}_HOST"), address.ip().to_string());
                 command.env(format!("{name}_PORT"), address.port().to_string());

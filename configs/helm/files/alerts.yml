@@ -36,3 +36,12 @@ groups:
         expr: increase(replica_slots_lost_total[10m]) + increase(replica_writes_lost_total[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} misses data: raise replication.backups or replication.ack"
+      # A series begins with its first refusal, which `increase` misses. StackExchange.Redis tries
+      # CLUSTER and SENTINEL at each connection.
+      - alert: RedisCommandMissing
+        expr: >-
+          increase(replica_resp_unknown_commands_total{command!~"cluster|sentinel"}[10m]) > 0
+          or (replica_resp_unknown_commands_total{command!~"cluster|sentinel"} > 0
+          unless last_over_time(replica_resp_unknown_commands_total[1h] offset 10m))
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $labels.command }}: keep queues and caches on a Redis"

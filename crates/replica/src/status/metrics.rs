@@ -362,6 +362,8 @@ mod tests {
     fn the_documented_alerts_use_these_metrics() {
         let mut names: BTreeSet<String> = METRICS.iter().map(|metric| metric.name.into()).collect();
         names.insert("replica_commit_seconds_bucket".to_owned());
+        // The crate of the Redis port adds this one.
+        names.insert("replica_resp_unknown_commands_total".to_owned());
         let is_part = |character: char| character.is_ascii_alphanumeric() || character == '_';
         let text = [MONITORING, ALERTS].join("\n");
         let words = text.split(|character| !is_part(character));

@@ -97,7 +97,7 @@ pub(super) fn check_all(
         }
         run.status.step(program.file);
         for (store, addresses) in stores {
-            let instances = Instances::start(addresses, |http| program.command(http))?;
+            let instances = Instances::start(addresses, |http, _| program.command(http))?;
             match program.check(&instances.addresses) {
                 Ok(note) => report.note(format!("{store}: {note}")),
                 Err(error) => {
