@@ -15,6 +15,7 @@
 //! warnings           what the nodes have logged
 //! cluster            starts and ends processes, and waits until they are healthy
 //! process            a replica and its service on one machine
+//! port               the Redis port of a process, and its clients
 //! name_server        which nodes DNS lists
 //! network            datagrams between the machines
 //! ```
@@ -28,6 +29,7 @@ mod mutants;
 mod name_server;
 mod network;
 mod orchestrator;
+mod port;
 mod process;
 mod run;
 mod scenario;

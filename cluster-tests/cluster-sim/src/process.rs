@@ -16,6 +16,8 @@ use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 use virtual_os::Machine;
 
+use crate::port::Port;
+
 /// A caller notices within this time that the process has died.
 const RESET_DELAY: Duration = Duration::from_millis(50);
 
@@ -27,6 +29,7 @@ pub(crate) struct App {
     pub(crate) replica: Replica,
     router: Router,
     keyspace: Arc<OnceLock<Keyspace>>,
+    port: Arc<OnceLock<Port>>,
 }
 
 impl App {
@@ -34,6 +37,11 @@ impl App {
     pub(crate) fn keyspace(&self) -> &Keyspace {
         let start = || Keyspace::start(&self.replica, |_| false).expect("users have no limit");
         self.keyspace.get_or_init(start)
+    }
+
+    /// The whole port. A scenario uses either this or [`keyspace`](Self::keyspace).
+    pub(crate) fn port(&self) -> Port {
+        self.port.get_or_init(|| Port::start(&self.replica)).clone()
     }
 }
 
@@ -116,7 +124,12 @@ impl Process {
     async fn run(self: Arc<Self>, config: Config, mut calls: mpsc::UnboundedReceiver<Call>) {
         let replica = Box::pin(Replica::start(config)).await.expect("the node starts");
         let router = service::plain_routes(&replica);
-        let app = App { replica: replica.clone(), router, keyspace: Arc::default() };
+        let app = App {
+            replica: replica.clone(),
+            router,
+            keyspace: Arc::default(),
+            port: Arc::default(),
+        };
         let mut drained = pin!(replica.drain_on(async move { self.sigterm.notified().await }));
         let mut failed = pin!(replica.failed());
         let mut running = JoinSet::new();

@@ -52,7 +52,16 @@ const EDGES: [(&str, &[&str]); 25] = [
     ("virtual-os", &[]),
     (
         "cluster-sim",
-        &["protocol", "replica", "service", "transport", "support", "virtual-os", "mutation"],
+        &[
+            "protocol",
+            "replica",
+            "resp-server",
+            "service",
+            "transport",
+            "support",
+            "virtual-os",
+            "mutation",
+        ],
     ),
     ("rust-apps", &[]),
     ("support", &[]),

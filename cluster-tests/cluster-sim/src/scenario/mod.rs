@@ -3,6 +3,7 @@
 mod both_sides;
 mod brief_cuts;
 mod busy_application;
+mod busy_keys;
 mod capacity;
 mod clocks;
 mod crashes;
@@ -184,6 +185,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-far-counters", run: limiters::far_counters },
     Scenario { name: "keys-crash-in-script", run: limiters::crashes },
     Scenario { name: "keys-full-memory", run: limiters::full_memory },
+    Scenario { name: "keys-busy", run: busy_keys::near },
+    Scenario { name: "keys-busy-far", run: busy_keys::far },
+    Scenario { name: "keys-busy-crash", run: busy_keys::crashes },
+    Scenario { name: "keys-logout", run: busy_keys::logouts },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
 ];

@@ -13,6 +13,7 @@ use crate::number::Number;
 use crate::reading::Needs;
 use crate::record::{VALUE, field_register, read_field, write_field};
 use crate::sessions::KeyHash;
+use crate::turns::TurnPolicy;
 use crate::writing::{Attempt, Restarts};
 use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, counters};
 
@@ -105,6 +106,7 @@ impl<H: Host> Keyspace<H> {
         let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.0.additions[lock].lock()).await;
         let _guard = locked.map_err(|_| KeyspaceError::NotReady)?;
+        let is_single = self.1.turns == TurnPolicy::EachCommand;
         let mut restarts = Restarts::new();
         loop {
             let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
@@ -120,6 +122,10 @@ impl<H: Host> Keyspace<H> {
                 return Ok(sum);
             }
             match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
+                // Other nodes add without the turn, and may lack only this addition.
+                Ok(Attempt::Written) if is_single && !amount.is_near_zero(value.as_deref()) => {
+                    return self.confirm_edits().await.map(|()| sum);
+                }
                 Ok(Attempt::Written) => return Ok(sum),
                 Ok(Attempt::Conflict) => restarts.pause().await?,
                 Err(KeyspaceError::Overflow) => {

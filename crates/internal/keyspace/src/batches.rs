@@ -77,6 +77,7 @@ impl<H: Host> Keyspace<H> {
             now: Some(self.now()),
             turns: policy,
             provisional: Some(Arc::new(provisional.into())),
+            ..self.1.clone()
         };
         Batch { outer: self.clone(), keys: Self(self.0.clone(), scope), turns }
     }

@@ -8,14 +8,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_MAX};
 use crate::turns::{Turn, TurnPolicy};
-use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+use crate::{Host, Key, Keyspace, Result};
 
 /// What a command does if its turn does not come.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WithoutTurn {
     /// It goes on after [`CLAIM_WAIT_MAX`]: a logout, a login or a count must not fail for this.
     Proceed,
-    /// It fails with [`KeyspaceError::NotReady`] after `resp.wait_max`.
+    /// It fails with [`crate::KeyspaceError::NotReady`] after `resp.wait_max`.
     Fail,
 }
 
@@ -70,7 +70,8 @@ impl<H: Host> Claim<'_, H> {
     /// and may find that it has lost.
     pub(crate) async fn wait(&mut self) -> Result<()> {
         if matches!(self.state, ClaimState::NotAsked) {
-            self.state = ClaimState::Waiting(self.keys.ask_for_turn(self.key, self.until));
+            let keys = self.keys.taking_over_if(self.without_turn == WithoutTurn::Proceed);
+            self.state = ClaimState::Waiting(keys.ask_for_turn(self.key, self.until));
         }
         let ClaimState::Waiting(answer) = &mut self.state else { return Ok(()) };
         let next_read = self.until.min(Instant::now() + CLAIM_POLL_INTERVAL);
@@ -81,7 +82,7 @@ impl<H: Host> Claim<'_, H> {
             }
             Err(_) if next_read < self.until => return Ok(()),
             Ok(Ok(Err(error))) => error,
-            Ok(Err(_)) | Err(_) => KeyspaceError::NotReady,
+            Ok(Err(_)) | Err(_) => self.keys.miss_turn(),
         };
         self.state = ClaimState::Decided(None);
         match self.without_turn {

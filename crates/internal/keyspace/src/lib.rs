@@ -12,6 +12,7 @@
 //! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
 //!            migration and inspection serve a move from a Redis, and operators
 //! atomicity  turns lets the scripts, transactions and deciding commands of one key run one at a time
+//!            deferred lets the next of them run before the other owners have answered
 //!            claims takes a turn for one command, batches for a script or a transaction
 //!            provisional keeps their keys from staying without an expiry
 //! records    reading and writing find and change them; sweep and upgrade replace them
@@ -27,6 +28,7 @@ mod additions;
 mod batches;
 mod claims;
 mod counters;
+mod deferred;
 mod elements;
 mod entry;
 mod events;
@@ -82,6 +84,9 @@ struct Scope {
     /// The time at which the clock of a [`Batch`] has stopped.
     now: Option<Time>,
     turns: turns::TurnPolicy,
+    /// See [`Keyspace::taking_over_if`].
+    takes_over: bool,
+    command: Option<Arc<deferred::CommandState>>,
     /// Only the handle of a [`Batch`] has it.
     provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,
 }
@@ -96,6 +101,8 @@ struct Inner<H: Host> {
     /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
     additions: Vec<Mutex<()>>,
     queues: turns::Queues<H>,
+    /// How long the creation of the last lease took: a round trip or two.
+    lease_creation_ms: AtomicU64,
     large_sets: large_sets::LargeSets,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
@@ -278,6 +285,7 @@ impl<H: Host> Keyspace<H> {
             is_final: Box::new(is_final),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: turns::Queues::default(),
+            lease_creation_ms: AtomicU64::new(0),
             large_sets: large_sets::LargeSets::default(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),

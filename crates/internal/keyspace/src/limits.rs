@@ -101,9 +101,15 @@ pub(crate) const LEASE_MS: u64 = 3_000;
 /// A script renews its lease after this time.
 pub(crate) const LEASE_RENEWED_AFTER: Duration = Duration::from_secs(1);
 
-/// How long further scripts of a node may begin under one lease, on a fast network. Each node that
-/// wants the lease delays the others by this much.
+/// How long further scripts of a node may begin under one lease, on a fast network.
 pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
+
+/// While other nodes wait for a lease, it serves the scripts that arrive up to this long after its
+/// creation. Passing it on takes about as long on a fast network.
+pub(crate) const WANTED_LEASE_SHARED_FOR: Duration = Duration::from_millis(5);
+
+/// How often a waiting node signs one lease. A holder that has crashed does not acknowledge that.
+pub(crate) const LEASE_SIGNED_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a node keeps a lease for the next script of a client on the same machine.
 pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);

@@ -4,27 +4,35 @@
 //! The scripts of one node wait in a queue. The first of them takes a *lease* for the node: a record
 //! that is created as by `SET NX`, and that expires if the node crashes. The following scripts use the
 //! same lease, which saves their round trips, until it is time to let the other nodes in.
+//!
+//! A node that waits *signs* the record of the present lease with the time since which it waits. The
+//! holder then ends its lease early, and the node with the earliest time takes the next one. Exclusion
+//! does not depend on signatures, and nodes of release 0.3.1 neither write nor read them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
+use protocol::limits::STALLED_MS;
 use protocol::{Ack, Commit, Lifecycle};
-use session::reserved::EXPIRES_AT;
+use session::reserved::{EXPIRES_AT, RECORD_IDENTITY};
 use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::entry::Entry;
 use crate::limits::{
-    LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
+    LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR,
+    LEASE_SIGNED_EVERY, PAUSE_MIN, WANTED_LEASE_SHARED_FOR,
 };
-use crate::record::Role;
+use crate::record::{self, MEMBERS, Record, Role};
 use crate::sessions::{DISCARDED, KeyHash, RecordId};
-use crate::writing::{Attempt, Creation, NewRecord, ending};
-use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+use crate::writing::{Attempt, Creation, NewRecord, editing, ending};
+use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, Scope};
 
-/// The right to run one script. Dropping it lets the next script run.
-pub struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>);
+/// The right to run one script, with the handle of that script. Dropping it lets the next one run.
+pub struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>, Keyspace<H>);
 
 /// Which turns the commands of a handle take.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -38,14 +46,18 @@ pub(crate) enum TurnPolicy {
     Held,
 }
 
-/// The queues of this node that are in use, by the name of their lease.
-pub(crate) type Queues<H> = std::sync::Mutex<BTreeMap<String, Weak<Mutex<Queue<H>>>>>;
+/// The queues of this node that are in use.
+pub(crate) type Queues<H> = std::sync::Mutex<BTreeMap<KeyHash, Weak<Mutex<Queue<H>>>>>;
 
 /// What the waiting scripts of one key share. The last of them drops it, which ends the lease.
 pub(crate) struct Queue<H: Host> {
     keys: Keyspace<H>,
-    lease_name: String,
+    hash: KeyHash,
     lease: Option<Lease>,
+    /// The signature of this node, while it waits for a lease.
+    waits_since: Option<Time>,
+    /// The scripts that have run under the lease. It must outlast their deferred edits.
+    finished: Vec<Keyspace<H>>,
 }
 
 struct Lease {
@@ -53,11 +65,13 @@ struct Lease {
     version: VersionVector,
     /// When its creation was confirmed.
     taken: Instant,
-    /// How long its creation took. Other nodes need about as long to take the next lease.
+    /// How long its creation took. Other nodes need up to twice as long to take the next lease.
     creation_time: Duration,
     /// When its expiry was last computed.
     renewed: Instant,
     expiry: Time,
+    /// True if another node had the lease before. A node without a copy sees no signatures.
+    has_waited: bool,
 }
 
 impl Lease {
@@ -68,11 +82,18 @@ impl Lease {
 }
 
 impl<H: Host> Keyspace<H> {
+    /// A handle that ends the lease of a silent node, instead of waiting for its expiry. A node that
+    /// has only paused may then finish its command without the turn.
+    #[must_use]
+    pub fn taking_over_if(&self, takes_over: bool) -> Self {
+        Self(self.0.clone(), Scope { takes_over, ..self.1.clone() })
+    }
+
     /// Waits until no other script in the cluster has the turn of this key. If even the memory that
     /// is reserved for leases is full, the turn excludes only the scripts of this node: a script must
     /// still be able to release a lock.
     pub(crate) async fn take_turn_until(&self, key: Key<'_>, until: Instant) -> Result<Turn<H>> {
-        self.plain().wait_for_turn(self.queue_of(key), until, || true).await
+        self.wait_for_turn(self.queue_of(key), until, || true).await
     }
 
     /// Takes the turn in a task, so that the caller can stop waiting at any time. The task then asks
@@ -82,7 +103,7 @@ impl<H: Host> Keyspace<H> {
         key: Key<'_>,
         until: Instant,
     ) -> oneshot::Receiver<Result<Turn<H>>> {
-        let keys = self.plain();
+        let keys = self.clone();
         let queue = self.queue_of(key);
         let (answer, receiver) = oneshot::channel();
         tokio::spawn(async move {
@@ -99,84 +120,178 @@ impl<H: Host> Keyspace<H> {
         until: Instant,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Turn<H>> {
+        let arrived =
+            self.1.command.as_ref().and_then(|it| it.arrived).unwrap_or_else(Instant::now);
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
-            return Err(KeyspaceError::NotReady);
+            return Err(self.miss_turn());
         };
-        if let Some(lease) = queue.lease.take_if(|it| it.taken.elapsed() >= it.shared_for()) {
-            self.end_lease(&lease);
-            sleep(lease.creation_time.min(LEASE_SHARED_FOR) + 2 * LEASE_POLL_MAX).await;
+        let mut ended = None;
+        if let Queue { lease: Some(lease), finished, .. } = &mut *queue
+            && !self.may_share(lease, arrived)
+        {
+            for script in &*finished {
+                // The script itself reports a failure.
+                let confirmed = timeout_at(until, script.confirm_edits()).await;
+                let _ = confirmed.map_err(|_| self.miss_turn())?;
+            }
+            self.end_lease(lease);
+            ended = queue.lease.take();
         }
         if queue.lease.is_none() {
-            queue.lease = self.wait_for_lease(&queue.lease_name, until, is_wanted).await?;
+            queue.finished.clear();
+            let is_wanted = || Instant::now() < until && is_wanted();
+            queue.lease = self.wait_for_lease(&mut queue, ended, is_wanted).await?;
+            queue.waits_since = None;
         }
         // The client may have given up and repeated the script, which would run twice.
         if Instant::now() > until {
-            return Err(KeyspaceError::NotReady);
+            return Err(self.miss_turn());
         }
-        Ok(Turn(queue))
+        if let Some(command) = &self.1.command {
+            command.has_turn.store(true, Ordering::Relaxed);
+        }
+        Ok(Turn(queue, self.clone()))
+    }
+
+    /// While other nodes wait, a lease serves little more than the scripts that have waited for it.
+    fn may_share(&self, lease: &Lease, arrived: Instant) -> bool {
+        let is_signed = self.host().read_own_copies(lease.record, |node| {
+            Some(record::elements(node.store().session(lease.record)?).next().is_some())
+        });
+        let is_wanted = is_signed.flatten().unwrap_or(lease.has_waited);
+        // The first lease of a burst decides its winners, before other claims run out of time.
+        let open_for = if lease.has_waited { Duration::ZERO } else { 4 * lease.creation_time };
+        lease.taken.elapsed() < lease.shared_for()
+            && (!is_wanted || arrived < lease.taken + open_for.max(WANTED_LEASE_SHARED_FOR))
     }
 
     fn queue_of(&self, key: Key<'_>) -> Arc<Mutex<Queue<H>>> {
-        let lease_name = format!("turn:{}", KeyHash::of(key).as_str());
+        let hash = KeyHash::of(key);
         let mut queues = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(queue) = queues.get(&lease_name).and_then(Weak::upgrade) {
+        if let Some(queue) = queues.get(&hash).and_then(Weak::upgrade) {
             return queue;
         }
-        let queue = Queue { keys: self.plain(), lease_name: lease_name.clone(), lease: None };
+        let keys = self.plain();
+        let queue = Queue {
+            keys,
+            hash: hash.clone(),
+            lease: None,
+            waits_since: None,
+            finished: Vec::new(),
+        };
         let queue = Arc::new(Mutex::new(queue));
-        queues.insert(lease_name, Arc::downgrade(&queue));
+        queues.insert(hash, Arc::downgrade(&queue));
         queue
     }
 
-    /// `None` if there is no memory for a lease.
+    /// Lets a node go first that has waited longer, and any node after the own lease has `ended`,
+    /// unless that node leaves the lease free. `None` if there is no memory for a lease.
     async fn wait_for_lease(
         &self,
-        name: &str,
-        until: Instant,
+        queue: &mut Queue<H>,
+        ended: Option<Lease>,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Lease>> {
+        let keys = self.plain();
+        let name = format!("turn:{}", queue.hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };
-        let mut pause = PAUSE_MIN;
-        while Instant::now() < until && is_wanted() {
-            match self.try_lease(key).await {
-                Ok(Some(lease)) => return Ok(Some(lease)),
-                // If the record exists in spite of the error, it expires.
-                Ok(None) | Err(KeyspaceError::Unavailable) => {}
-                Err(KeyspaceError::Full) => return Ok(None),
-                Err(error) => return Err(error),
+        let signature = queue.waits_since.get_or_insert_with(|| keys.now()).0.to_be_bytes();
+        let creation_time = Duration::from_millis(self.0.lease_creation_ms.load(Ordering::Relaxed));
+        let left_free_for = 2 * (creation_time.min(LEASE_SHARED_FOR) + LEASE_POLL_MAX);
+        let mut present = ended.map(|lease| lease.record);
+        let mut is_next = present.is_none();
+        let mut has_waited = false;
+        let mut first_seen = Instant::now();
+        let mut last_seen = first_seen;
+        let mut next_signature = first_seen;
+        while is_wanted() {
+            let entry = match keys.entry_to_write(key).await {
+                Err(KeyspaceError::Unavailable) => Entry::default(),
+                entry => entry?,
+            };
+            if let Some(other) = entry.live.first() {
+                // After a pause of this node, the holder only seems to be silent.
+                if last_seen.elapsed() > 2 * LEASE_SIGNED_EVERY {
+                    first_seen = Instant::now();
+                }
+                last_seen = Instant::now();
+                if present.replace(other.id) != Some(other.id) {
+                    has_waited = true;
+                    first_seen = last_seen;
+                    next_signature = last_seen;
+                }
+                is_next =
+                    has_waited && record::elements(&other.data).all(|it| it >= &signature[..]);
+                if self.may_take_over(other, first_seen) {
+                    self.start_ending(other);
+                } else if next_signature <= last_seen {
+                    next_signature = last_seen + LEASE_SIGNED_EVERY;
+                    let edit = Edit::Insert(MEMBERS, signature.as_slice().into());
+                    self.host().commit_detached(editing(other, vec![edit]));
+                    if first_seen < last_seen {
+                        self.probe_owners(&queue.hash);
+                    }
+                }
+            } else if is_next || last_seen.elapsed() >= left_free_for {
+                match keys.try_lease(key, &entry).await {
+                    Ok(Some(lease)) => return Ok(Some(Lease { has_waited, ..lease })),
+                    // If the record exists in spite of the error, it expires.
+                    Ok(None) | Err(KeyspaceError::Unavailable) => {}
+                    Err(KeyspaceError::Full) => return Ok(None),
+                    Err(error) => return Err(error),
+                }
             }
-            sleep(pause).await;
-            pause = LEASE_POLL_MAX.min(2 * pause);
+            sleep((first_seen.elapsed() / 16).clamp(PAUSE_MIN, LEASE_POLL_MAX)).await;
         }
-        Err(KeyspaceError::NotReady)
+        Err(if has_waited { self.miss_turn() } else { KeyspaceError::NotReady })
     }
 
-    /// `None` if another node has the lease.
-    async fn try_lease(&self, key: Key<'_>) -> Result<Option<Lease>> {
-        let entry = self.entry_to_write(key).await?;
-        if entry.exists() {
-            return Ok(None);
-        }
-        let began = Instant::now();
+    /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
+    fn end_lease(&self, lease: &Lease) {
+        self.host().commit_detached(ending(lease.record, lease.version.clone(), DISCARDED));
+    }
+
+    /// Writes the name of a key again. Each shard notices a silent owner by itself, so the first write
+    /// after a takeover would otherwise wait for the crashed holder once more.
+    fn probe_owners(&self, hash: &KeyHash) {
+        let record = self.read_local_key(hash, |local| {
+            local.iter().find_map(|(id, data)| Record::new(id, data.clone()))
+        });
+        let Some(record) = record else { return };
+        let Some(name) = record.data.attributes.register(RECORD_IDENTITY) else { return };
+        let edit = Edit::SetRegister(AttributeName::from_static(RECORD_IDENTITY), name.into());
+        self.host().commit_detached(editing(&record, vec![edit]));
+    }
+
+    /// True if writes no longer wait for the holder, which has not acknowledged the signatures.
+    fn may_take_over(&self, lease: &Record, first_seen: Instant) -> bool {
+        let holder = lease.data.header.created.incarnation;
+        let now = self.host().local_time();
+        self.1.takes_over
+            && first_seen.elapsed() >= Duration::from_millis(STALLED_MS)
+            && self.host().read_own_copies(lease.id, |it| it.is_silent(holder, now)) == Some(true)
+    }
+
+    /// `None` if another node was first.
+    async fn try_lease(&self, key: Key<'_>, entry: &Entry) -> Result<Option<Lease>> {
+        let renewed = Instant::now();
         let expiry = self.now().plus(LEASE_MS);
         let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
-        let Creation::Done(record, version) = self.create_sole(new, &entry).await? else {
+        let Creation::Done(record, version) = self.create_sole(new, entry).await? else {
             return Ok(None);
         };
         let taken = Instant::now();
+        let creation_time = taken - renewed;
+        self.0.lease_creation_ms.store(creation_time.as_millis() as u64, Ordering::Relaxed);
         Ok(Some(Lease {
             record,
             version,
             taken,
-            creation_time: taken - began,
-            renewed: began,
+            creation_time,
+            renewed,
             expiry,
+            has_waited: false,
         }))
-    }
-
-    /// Nothing waits for the end: every write of the scripts has reached the owners before.
-    fn end_lease(&self, lease: &Lease) {
-        self.host().commit_detached(ending(lease.record, lease.version.clone(), DISCARDED));
     }
 }
 
@@ -218,8 +333,11 @@ impl<H: Host> Turn<H> {
     pub fn finish(self) {
         // A command may be dropped after its runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let queue = OwnedMutexGuard::mutex(&self.0).clone();
+        let Self(mut guard, script) = self;
+        guard.finished.push(script.clone());
+        let queue = OwnedMutexGuard::mutex(&guard).clone();
         runtime.spawn(async move {
+            let _ = script.confirm_edits().await;
             sleep(LEASE_LINGER).await;
             drop(queue);
         });
@@ -233,8 +351,8 @@ impl<H: Host> Drop for Queue<H> {
         }
         let mut queues = self.keys.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
         // Another script may have begun a new queue meanwhile.
-        if queues.get(&self.lease_name).is_some_and(|queue| queue.strong_count() == 0) {
-            queues.remove(&self.lease_name);
+        if queues.get(&self.hash).is_some_and(|queue| queue.strong_count() == 0) {
+            queues.remove(&self.hash);
         }
     }
 }
@@ -297,6 +415,7 @@ mod tests {
                 creation_time: Duration::from_millis(creation_ms),
                 renewed: now,
                 expiry: Time::default(),
+                has_waited: false,
             };
             assert_eq!(lease.shared_for(), Duration::from_millis(shared_ms));
         }

@@ -180,6 +180,10 @@ impl<H: Host> Keyspace<H> {
 
     /// Edits a record. The edits may be repeated, unless one adds.
     pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<Attempt> {
+        if self.may_defer(record, &edits) {
+            check_size(&edits)?;
+            return Box::pin(self.defer(record, editing(record, edits))).await;
+        }
         self.commit_edits(editing(record, edits)).await
     }
 
@@ -187,19 +191,23 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
         check_size(&commit.edits)?;
         if adds(&commit.edits) {
-            let outcome = Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await;
-            if outcome == CommitOutcome::Unknown {
-                return Err(KeyspaceError::Uncertain);
-            }
-            return self.attempt_of(&outcome);
+            return Box::pin(self.commit_once(commit)).await;
         }
         let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
         match self.attempt_of(&outcome) {
-            Err(KeyspaceError::Unavailable) => {
-                self.attempt_of(&Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await)
-            }
+            Err(KeyspaceError::Unavailable) => Box::pin(self.commit_once(commit)).await,
             attempt => attempt,
         }
+    }
+
+    /// The last or only attempt of an edit.
+    pub(crate) async fn commit_once(&self, commit: Commit) -> Result<Attempt> {
+        let adds = adds(&commit.edits);
+        let outcome = self.host().commit(commit, COMMIT_TIMEOUT).await;
+        if adds && outcome == CommitOutcome::Unknown {
+            return Err(KeyspaceError::Uncertain);
+        }
+        self.attempt_of(&outcome)
     }
 
     /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
@@ -235,6 +243,8 @@ impl<H: Host> Keyspace<H> {
         context: VersionVector,
         reason: EndReason,
     ) -> Result<Attempt> {
+        // The record may be a lock that guards these edits. The reply reports their failure.
+        let _ = self.confirm_edits().await;
         let commit = ending(id, context, reason);
         match self.attempt_of(&self.host().commit(commit.clone(), COMMIT_TIMEOUT).await) {
             // It may have been forwarded to an owner that has crashed. A repeated renaming would

@@ -8,10 +8,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use keyspace::Key;
+use replica::keyspace::Keyspace;
 use resp::{
     Command, CommandError, ConnectionCommand, Credentials, KeyCommand, KeyspaceCommand, Protocol,
     Reply, Request,
 };
+use tokio::time::Instant;
 
 use crate::limits::{COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, STRANGER_COMMAND_BYTES_MAX};
 use crate::migration::{self, Call, Control};
@@ -29,8 +31,8 @@ struct Waiting {
     request: Option<Request>,
     /// The memory that it takes.
     size: usize,
-    /// Its part in a transaction that needs turns or plans expiries.
-    part: Option<Part>,
+    /// Its part in a transaction that needs turns or plans expiries, and the handle of all parts.
+    part: Option<(Part, Keyspace)>,
 }
 
 /// The commands after `MULTI`.
@@ -45,6 +47,8 @@ struct Transaction {
 pub(crate) struct Client {
     pub(crate) pipeline: Pipeline,
     pub(crate) subscriptions: Subscriptions,
+    /// When the connection has read the requests that are now beginning.
+    pub(crate) input_arrived: Instant,
     shared: Arc<Shared>,
     id: i64,
     name: Option<Bytes>,
@@ -64,6 +68,7 @@ impl Client {
         Self {
             pipeline: Pipeline::default(),
             subscriptions: Subscriptions::new(shared.clone()),
+            input_arrived: Instant::now(),
             id,
             name: None,
             protocol: Protocol::default(),
@@ -84,7 +89,7 @@ impl Client {
 
     /// True if the client can take another request.
     pub(crate) fn has_room(&self) -> bool {
-        !self.has_quit && self.waiting.is_empty() && self.pipeline.has_room()
+        !self.has_quit && self.waiting.is_empty() && self.pipeline.has_room_for(1)
     }
 
     /// False while a message could land inside the reply of `EXEC`.
@@ -153,7 +158,7 @@ impl Client {
     /// Begins the first waiting command. Returns false if no command can begin yet.
     pub(crate) fn resume(&mut self) -> bool {
         let may_begin = self.waiting.front().is_some_and(|next| self.may_begin(next));
-        if !may_begin || !self.pipeline.has_room() {
+        if !may_begin || !self.pipeline.has_room_for(1) {
             return false;
         }
         let Some(next) = self.waiting.pop_front() else { return false };
@@ -214,10 +219,22 @@ impl Client {
     /// a few keys.
     fn may_begin(&self, waiting: &Waiting) -> bool {
         match &waiting.command {
-            Ok(Command::Key(..)) | Err(_) => true,
+            Ok(Command::Key(..) | Command::Connection(ConnectionCommand::Multi)) | Err(_) => true,
+            Ok(Command::Connection(ConnectionCommand::Exec)) if self.may_overlap_exec() => true,
             Ok(Command::Keyspace(command)) if !pipelined_keys(command).is_empty() => true,
             Ok(Command::Keyspace(_) | Command::Connection(_)) => self.pipeline.is_idle(),
         }
+    }
+
+    /// True if the transaction has one key, and fits into the pipeline. Another one could take a turn,
+    /// and then wait for an earlier command that needs this turn.
+    fn may_overlap_exec(&self) -> bool {
+        let Some(Transaction { commands, .. }) = &self.transaction else { return false };
+        let mut first = None;
+        let has_one_key = commands.iter().all(|it| {
+            matches!(&it.command, Ok(Command::Key(name, _)) if *first.get_or_insert(name) == name)
+        });
+        has_one_key && self.pipeline.has_room_for(1 + commands.len())
     }
 
     fn begin(&mut self, Waiting { command, request, size, part }: Waiting) {
@@ -227,6 +244,7 @@ impl Client {
         {
             return self.refuse(&refusal);
         }
+        let (part, keys) = part.unzip();
         let call = request.and_then(|request| {
             Some(Call {
                 database,
@@ -237,29 +255,19 @@ impl Client {
             })
         });
         let mut further_names = Vec::new();
-        let (name, work) = match command {
+        let (name, command) = match command {
             Ok(Command::Key(name, KeyCommand::Get))
                 if part.is_none() && self.answer_locally(&name) =>
             {
                 return;
             }
             Ok(Command::Key(name, command)) => {
-                let shared = self.shared.clone();
-                let work = match part {
-                    Some(part) => part.run(shared, database, Command::Key(name.clone(), command)),
-                    None => execute::for_key(shared, database, name.clone(), command),
-                };
-                (Some((database, name)), work)
+                (Some((database, name.clone())), Command::Key(name, command))
             }
             Ok(Command::Keyspace(command)) => {
                 let distinct = BTreeSet::from_iter(pipelined_keys(&command));
                 further_names.extend(distinct.into_iter().map(|name| (database, name.clone())));
-                let shared = self.shared.clone();
-                let work = match part {
-                    Some(part) => part.run(shared, database, Command::Keyspace(command)),
-                    None => execute::for_keyspace(shared, database, command),
-                };
-                (further_names.pop(), work)
+                (further_names.pop(), Command::Keyspace(command))
             }
             Ok(Command::Connection(command)) => {
                 return match self.run(command, size) {
@@ -269,6 +277,9 @@ impl Client {
             }
             Err(error) => return self.refuse(&error.into()),
         };
+        let keys = keys.unwrap_or_else(|| self.new_handle());
+        let confirmation = Some(execute::confirmation(self.shared.clone(), keys.clone(), &command));
+        let work = execute::work(self.shared.clone(), keys, database, command, part);
         let mut work = match self.shared.migration.as_ref().zip(call) {
             Some((migration, call)) => {
                 migration::route(self.shared.clone(), migration.clone(), call, work)
@@ -278,7 +289,12 @@ impl Client {
         if !self.shared.agreement.serves() {
             work = migration::guard(self.shared.clone(), work);
         }
-        self.pipeline.submit(Job { name, further_names, size, protocol, work });
+        self.pipeline.submit(Job { name, further_names, size, protocol, work, confirmation });
+    }
+
+    /// The keys for one command or transaction. A move relies on finished commands, so it defers nothing.
+    fn new_handle(&self) -> Keyspace {
+        self.shared.client_keys.for_command(self.input_arrived, self.shared.migration.is_none())
     }
 
     /// Answers `GET` straight from this node's store, if it can.
@@ -409,8 +425,9 @@ impl Client {
         }
         let valid: Vec<_> = commands.iter().map(|waiting| waiting.command.as_ref().ok()).collect();
         let parts = transactions::plan(self.database, &valid);
+        let keys = self.new_handle();
         for (waiting, part) in commands.iter_mut().zip(parts) {
-            waiting.part = Some(part);
+            waiting.part = Some((part, keys.clone()));
         }
         self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
         debug_assert!(self.waiting.is_empty());

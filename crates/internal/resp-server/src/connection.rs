@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteEx
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
-use tokio::time::{Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use crate::budget::Share;
 use crate::client::Client;
@@ -143,7 +143,7 @@ impl Connection {
             }
             Event::Socket(transfer) => match transfer? {
                 Transfer::Sent(bytes) => self.client.pipeline.handle_sent(bytes),
-                Transfer::Received => {}
+                Transfer::Received => self.client.input_arrived = Instant::now(),
                 Transfer::EndOfInput => self.is_reading = false,
             },
             Event::NodeStops => self.is_reading = false,

@@ -5,21 +5,28 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use keyspace::{Condition, Expiry, Key, KeyspaceError, Kind, Ttl};
 use replica::keyspace::Keyspace;
-use resp::{KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUnit};
+use resp::{Command, KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry, TimeUnit};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use crate::budget::Share;
 use crate::limits::BUFFERED_BYTES_MAX;
+use crate::pipeline::Confirmation;
 use crate::refusals::Refusal;
+use crate::scripts::ScriptError;
 use crate::server::Shared;
+use crate::transactions::Part;
 use crate::{scripts, sorted_sets};
 
 /// How many keys of one command are deleted at the same time. Each waits for the other nodes.
 const DELETES_AT_ONCE: usize = 64;
+
+/// A `DEL` with more names takes no turns, which would triple its work: it cleans up, and its count
+/// names no winner.
+const DELETES_IN_TURN_MAX: usize = 1_000;
 
 /// Most keys that one step of a scan asks for. Other connections run between the steps.
 const PAGE_KEYS_MAX: usize = 1_000;
@@ -27,30 +34,60 @@ const PAGE_KEYS_MAX: usize = 1_000;
 /// What an element of a reply takes in memory, besides its content.
 const ELEMENT_BYTES: usize = size_of::<Reply>();
 
-type Work = BoxFuture<'static, Reply>;
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
-pub(crate) fn for_key(shared: Arc<Shared>, database: u8, name: Bytes, command: KeyCommand) -> Work {
-    async move {
+/// `keys` is the handle of this command, or that of its transaction.
+pub(crate) fn work(
+    shared: Arc<Shared>,
+    keys: Keyspace,
+    database: u8,
+    command: Command,
+    part: Option<Part>,
+) -> BoxFuture<'static, Reply> {
+    Box::pin(async move {
         // Many commands that have waited for one name begin together.
         consume_budget().await;
-        let key = Key { database, name: &name };
-        let outcome = run_for_key(&shared, &shared.client_keys, key, command).await;
-        reply(&shared, outcome)
-    }
-    .boxed()
+        let outcome = match part {
+            Some(part) => Box::pin(part.run(&shared, &keys, database, command)).await,
+            None => run(&shared, &keys, database, command).await,
+        };
+        match outcome {
+            Ok(reply) => reply,
+            Err(Refusal::Keyspace(KeyspaceError::NotReady)) if keys.has_missed_turn() => {
+                shared.metrics.refuse(&Refusal::BusyKey)
+            }
+            Err(refusal) => shared.metrics.refuse(&refusal),
+        }
+    })
 }
 
-pub(crate) fn for_keyspace(shared: Arc<Shared>, database: u8, command: KeyspaceCommand) -> Work {
-    async move {
-        let outcome = run_for_keyspace(&shared, &shared.client_keys, database, command).await;
-        reply(&shared, outcome)
+pub(crate) async fn run(
+    shared: &Shared,
+    keys: &Keyspace,
+    database: u8,
+    command: Command,
+) -> Outcome {
+    match command {
+        Command::Key(name, command) => {
+            run_for_key(shared, keys, Key { database, name: &name }, command).await
+        }
+        Command::Keyspace(command) => {
+            Box::pin(run_for_keyspace(shared, keys, database, command)).await
+        }
+        Command::Connection(_) => unreachable!("the client runs the commands of its connection"),
     }
-    .boxed()
 }
 
-pub(crate) fn reply(shared: &Shared, outcome: Outcome) -> Reply {
-    outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
+pub(crate) fn confirmation(shared: Arc<Shared>, keys: Keyspace, command: &Command) -> Confirmation {
+    use KeyCommand::{AddDecimal, AddInteger};
+    let is_script = command.script().is_some();
+    let adds = matches!(command, Command::Key(_, AddInteger(..) | AddDecimal(..)));
+    Box::pin(async move {
+        keys.confirm_edits().await.err()?;
+        let error = if adds { KeyspaceError::Uncertain } else { KeyspaceError::Unavailable };
+        let refusal = if is_script { ScriptError::Interrupted.into() } else { error.into() };
+        Some(shared.metrics.refuse(&refusal))
+    })
 }
 
 /// `keys` is the handle for clients, or that of a script or a transaction.
@@ -143,7 +180,7 @@ pub(crate) async fn run_for_key(
     })
 }
 
-pub(crate) async fn run_for_keyspace(
+async fn run_for_keyspace(
     shared: &Shared,
     keys: &Keyspace,
     database: u8,
@@ -168,6 +205,10 @@ pub(crate) async fn run_for_keyspace(
                 count += usize::from(keys.kind(Key { database, name }).await?.is_some());
             }
             Reply::count(count)
+        }
+        KeyspaceCommand::Delete(names) if names.len() > DELETES_IN_TURN_MAX => {
+            keys.forget_expected_expiries();
+            Reply::count(delete_all(&shared.keyspace, database, names.into_iter().collect()).await?)
         }
         KeyspaceCommand::Delete(names) => {
             Reply::count(delete_all(keys, database, names.into_iter().collect()).await?)
@@ -209,6 +250,8 @@ pub(crate) async fn run_for_keyspace(
             Reply::OK
         }
         KeyspaceCommand::Publish(channel, payload) => {
+            // A subscriber may read what the script has written before.
+            keys.confirm_edits().await?;
             keys.publish(&channel, &payload)?;
             Reply::count(shared.subscribers.count(&channel))
         }

@@ -1,11 +1,12 @@
 //! The socket of the port: TCP on loopback, or a Unix socket.
 
-use std::io;
+use std::io::{self, ErrorKind::BrokenPipe};
 use std::net::SocketAddr;
 
 use replica::config::RespAddress;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::system::UnixListener;
 
@@ -26,6 +27,7 @@ pub struct Listener {
 enum Socket {
     Tcp(TcpListener),
     Unix(UnixListener),
+    Memory(UnboundedReceiver<DuplexStream>),
 }
 
 impl Listener {
@@ -50,6 +52,12 @@ impl Listener {
         }
     }
 
+    /// Accepts these connections. It is for a simulator, which has no sockets.
+    #[must_use]
+    pub fn in_memory(streams: UnboundedReceiver<DuplexStream>) -> Self {
+        Self { socket: Socket::Memory(streams), address: RespAddress::Unix("memory".into()) }
+    }
+
     /// The address, with the port that the system has chosen.
     #[must_use]
     pub fn address(&self) -> &RespAddress {
@@ -57,8 +65,8 @@ impl Listener {
     }
 
     /// Returns the next connection, and the address of its client unless the socket is a file.
-    pub(crate) async fn accept(&self) -> io::Result<(Box<dyn Stream>, Option<SocketAddr>)> {
-        match &self.socket {
+    pub(crate) async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, Option<SocketAddr>)> {
+        match &mut self.socket {
             Socket::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
                 // It fails if the client is gone already, which the first read reports.
@@ -66,6 +74,7 @@ impl Listener {
                 Ok((Box::new(stream), Some(from)))
             }
             Socket::Unix(listener) => Ok((Box::new(listener.accept().await?), None)),
+            Socket::Memory(queue) => Ok((Box::new(queue.recv().await.ok_or(BrokenPipe)?), None)),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Some clients send the commands of all their requests through one connection. So commands for
 //! different names run at the same time. Commands for one name run in order, and replies keep the
-//! order of their commands.
+//! order of their commands. A command frees its names before its deferred edits are confirmed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +21,9 @@ const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// A key: its database and its name.
 pub(crate) type Name = (u8, Bytes);
 
+/// Waits for the deferred edits of a command. It returns the error that replaces the reply.
+pub(crate) type Confirmation = BoxFuture<'static, Option<Reply>>;
+
 /// A command that has not begun.
 pub(crate) struct Job {
     /// `None` if the command must run alone.
@@ -31,6 +34,7 @@ pub(crate) struct Job {
     pub(crate) size: usize,
     pub(crate) protocol: Protocol,
     pub(crate) work: BoxFuture<'static, Reply>,
+    pub(crate) confirmation: Option<Confirmation>,
 }
 
 impl Job {
@@ -40,7 +44,7 @@ impl Job {
         protocol: Protocol,
         work: BoxFuture<'static, Reply>,
     ) -> Self {
-        Self { name, further_names: Vec::new(), size, protocol, work }
+        Self { name, further_names: Vec::new(), size, protocol, work, confirmation: None }
     }
 }
 
@@ -55,10 +59,13 @@ struct Blocked {
 struct Ticket {
     /// Position among the replies of the connection.
     number: u64,
-    name: Option<Name>,
-    further_names: Vec<Name>,
+    /// Its name and its further names; `None` once only its confirmation is left.
+    names: Option<(Option<Name>, Vec<Name>)>,
     size: usize,
+    /// The memory of a reply that waits for the confirmation.
+    reply_bytes: usize,
     protocol: Protocol,
+    confirmation: Option<Confirmation>,
 }
 
 #[derive(Default)]
@@ -89,10 +96,10 @@ impl Pipeline {
         self.replies.is_empty()
     }
 
-    /// True if another command may begin.
-    pub(crate) fn has_room(&self) -> bool {
+    /// True if so many further commands may begin.
+    pub(crate) fn has_room_for(&self, commands: usize) -> bool {
         let is_exclusive = !self.is_idle() && self.busy.contains_key(&None);
-        self.replies.len() < IN_FLIGHT_MAX
+        self.replies.len() + commands <= IN_FLIGHT_MAX
             && self.commands_bytes + self.unsent_bytes() < BUFFERED_BYTES_MAX
             && !is_exclusive
     }
@@ -167,7 +174,7 @@ impl Pipeline {
 
     /// Takes the reply of a command, and starts the commands that have waited for it.
     pub(crate) fn handle_finished(&mut self, Finished(ticket, reply): Finished) {
-        self.finish(ticket, &reply);
+        self.finish(ticket, reply);
         self.start_runnable();
     }
 
@@ -221,10 +228,11 @@ impl Pipeline {
     /// A read is ready at once on a node that has the key. Its reply then counts before the next
     /// command begins.
     fn start(&mut self, number: u64, job: Job) {
-        let Job { name, further_names, size, protocol, mut work } = job;
-        let ticket = Ticket { number, name, further_names, size, protocol };
+        let Job { name, further_names, size, protocol, mut work, confirmation } = job;
+        let names = Some((name, further_names));
+        let ticket = Ticket { number, names, size, reply_bytes: 0, protocol, confirmation };
         match (&mut work).now_or_never() {
-            Some(reply) => self.finish(ticket, &reply),
+            Some(reply) => self.finish(ticket, reply),
             None => self.running.push(join(ready(ticket), work)),
         }
     }
@@ -243,13 +251,27 @@ impl Pipeline {
         }
     }
 
-    fn finish(&mut self, ticket: Ticket, reply: &Reply) {
-        let Ticket { number, name, further_names, size, protocol } = ticket;
-        self.commands_bytes -= size;
-        self.release(name);
-        for name in further_names {
-            self.release(Some(name));
+    fn finish(&mut self, mut ticket: Ticket, mut reply: Reply) {
+        if let Some((name, further_names)) = ticket.names.take() {
+            self.release(name);
+            for name in further_names {
+                self.release(Some(name));
+            }
         }
+        if let Some(mut confirmation) = ticket.confirmation.take() {
+            let Some(error) = (&mut confirmation).now_or_never() else {
+                let mut encoded = Vec::new();
+                reply.encode(ticket.protocol, &mut encoded);
+                ticket.reply_bytes = encoded.len();
+                self.replies_bytes += ticket.reply_bytes;
+                let confirmed = confirmation.map(|error| error.unwrap_or(reply));
+                return self.running.push(join(ready(ticket), confirmed.boxed()));
+            };
+            reply = error.unwrap_or(reply);
+        }
+        let Ticket { number, size, reply_bytes, protocol, .. } = ticket;
+        self.commands_bytes -= size;
+        self.replies_bytes -= reply_bytes;
         if number > self.first {
             let mut encoded = Vec::new();
             reply.encode(protocol, &mut encoded);
@@ -355,20 +377,38 @@ mod tests {
     }
 
     #[test]
+    fn a_reply_waits_for_its_confirmation_but_the_next_command_does_not() {
+        for (error, output) in [(None, ":1:2"), (Some(Reply::Integer(-1)), ":-1:2")] {
+            let mut script = Scripted::default();
+            let (confirm, confirmed) = oneshot::channel();
+            let work = ready(Reply::Integer(1)).boxed();
+            let job = Job::new(Some((0, "a".into())), 0, Protocol::Resp2, work);
+            let confirmation = Some(confirmed.map(Result::unwrap).boxed());
+            script.pipeline.submit(Job { confirmation, ..job });
+            drop(script.submit(&["a"], 2));
+            assert_eq!(script.output(), "");
+            assert_eq!(*script.begun.lock(), [2]);
+            assert!(confirm.send(error).is_ok());
+            assert_eq!(script.output(), output);
+            assert!(script.pipeline.is_idle() && script.pipeline.unsent_bytes() == 0);
+        }
+    }
+
+    #[test]
     fn a_command_without_a_name_runs_alone() {
         let mut script = Scripted::default();
         let slow = script.submit(&[], 1);
-        assert!(!script.pipeline.has_room());
+        assert!(!script.pipeline.has_room_for(1));
         drop(slow);
         assert_eq!(script.output(), ":1");
-        assert!(script.pipeline.has_room());
+        assert!(script.pipeline.has_room_for(1));
     }
 
     #[test]
     fn commands_in_flight_have_a_limit() {
         let mut script = Scripted::default();
         let mut held = Vec::new();
-        while script.pipeline.has_room() {
+        while script.pipeline.has_room_for(1) {
             held.push(script.submit(&["a"], 0));
         }
         assert_eq!(held.len(), IN_FLIGHT_MAX);

@@ -16,6 +16,8 @@ pub(crate) enum Refusal {
     Keyspace(#[from] KeyspaceError),
     #[error(transparent)]
     Script(#[from] ScriptError),
+    #[error("LOADING the key is busy: other commands have had its turn for too long; try again")]
+    BusyKey,
 
     #[error("NOAUTH Authentication required.")]
     NotAuthenticated,
@@ -129,7 +131,7 @@ const USE_REDIS: &str = "give this part of the application a Redis of its own";
 impl Refusal {
     /// True if a node or the Redis did not answer.
     pub(crate) const fn is_unavailable(&self) -> bool {
-        matches!(self, Self::Upstream(..) | Self::WrongSide(_))
+        matches!(self, Self::Upstream(..) | Self::WrongSide(_) | Self::BusyKey)
             || matches!(self, Self::Script(ScriptError::Busy | ScriptError::Interrupted))
             || matches!(self, Self::Keyspace(error) if Effect::of(error).is_some())
     }
@@ -160,6 +162,7 @@ impl Refusal {
             Self::Command(error) => advice_for_command(error),
             Self::Keyspace(error) => advice_for_key(error),
             Self::Script(error) => advice_for_script(error),
+            Self::BusyKey => Remedy("shorten its scripts, or spread the commands over more keys"),
             Self::NotAuthenticated | Self::HelloWithoutPassword => {
                 Remedy("give the client the password in resp.password_file")
             }

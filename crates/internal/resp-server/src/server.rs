@@ -151,7 +151,7 @@ impl Server {
         )
     }
 
-    async fn accept_until(self, listener: Listener, mut stop: BoxFuture<'static, ()>) {
+    async fn accept_until(self, mut listener: Listener, mut stop: BoxFuture<'static, ()>) {
         let shared = self.0;
         let mut tasks = shared
             .migration

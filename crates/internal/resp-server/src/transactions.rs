@@ -5,14 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use futures_util::future::BoxFuture;
 use keyspace::{Batch, Key, KeyspaceError};
 use replica::Replica;
 use replica::keyspace::Keyspace;
-use resp::{Command, ConnectionCommand, Expiry, Reply};
+use resp::{Command, ConnectionCommand, Expiry};
 use tokio::sync::{Mutex, OnceCell};
-use tokio::task::coop::consume_budget;
 
 use crate::execute::{self, Outcome};
 use crate::pipeline::Name;
@@ -131,33 +128,26 @@ impl Part {
     pub(crate) async fn hold_turns(&self, shared: &Shared) {
         let transaction = &*self.transaction;
         if !transaction.turns.is_empty()
-            && let Ok(batch) = transaction.batch.get_or_init(|| transaction.begin(shared)).await
+            && let Ok(batch) =
+                transaction.batch.get_or_init(|| transaction.begin(&shared.client_keys)).await
         {
             batch.lock().await.keep_turns().await;
         }
     }
 
-    /// Runs a command for keys.
-    pub(crate) fn run(
-        self,
-        shared: Arc<Shared>,
+    /// Runs a command for keys. All parts get the same handle.
+    pub(crate) async fn run(
+        &self,
+        shared: &Shared,
+        keys: &Keyspace,
         database: u8,
         command: Command,
-    ) -> BoxFuture<'static, Reply> {
-        async move {
-            consume_budget().await;
-            let outcome = self.outcome(&shared, database, command).await;
-            execute::reply(&shared, outcome)
-        }
-        .boxed()
-    }
-
-    async fn outcome(&self, shared: &Shared, database: u8, command: Command) -> Outcome {
+    ) -> Outcome {
         let transaction = &*self.transaction;
-        let batch = match transaction.batch.get_or_init(|| transaction.begin(shared)).await {
+        let batch = match transaction.batch.get_or_init(|| transaction.begin(keys)).await {
             Ok(batch) => batch,
             Err(_) if transaction.only_deletes && command.deletes() => {
-                run_on(shared, &shared.keyspace, database, command).await?;
+                execute::run(shared, &shared.keyspace, database, command).await?;
                 // Another client may have deleted the same, and its reply must be the only one.
                 return Err(KeyspaceError::Unavailable.into());
             }
@@ -174,15 +164,15 @@ impl Part {
         {
             keys.end_planned_expiry(Key { database, name });
         }
-        run_on(shared, &keys, database, command).await
+        execute::run(shared, &keys, database, command).await
     }
 }
 
 impl Transaction {
-    async fn begin(&self, shared: &Shared) -> keyspace::Result<Mutex<Batch<Replica>>> {
-        let keys = &shared.client_keys;
+    async fn begin(&self, keys: &Keyspace) -> keyspace::Result<Mutex<Batch<Replica>>> {
         let turns: Vec<Key<'_>> = self.turns.iter().map(key_of).collect();
-        let turns = keys.take_turns(&turns).await?;
+        // A one-time code must not reach two clients, even if a node pauses.
+        let turns = keys.taking_over_if(!self.only_deletes).take_turns(&turns).await?;
         let mut expiries = Vec::new();
         for (name, expiry) in &self.expiries {
             expiries.push((key_of(name), execute::expiry(*expiry)));
@@ -190,18 +180,6 @@ impl Transaction {
         let mut batch = keys.begin_transaction(turns, &expiries);
         // The first turn may have ended during the wait for the last.
         if batch.keep_turns().await { Ok(Mutex::new(batch)) } else { Err(KeyspaceError::NotReady) }
-    }
-}
-
-async fn run_on(shared: &Shared, keys: &Keyspace, database: u8, command: Command) -> Outcome {
-    match command {
-        Command::Key(name, command) => {
-            execute::run_for_key(shared, keys, Key { database, name: &name }, command).await
-        }
-        Command::Keyspace(command) => {
-            execute::run_for_keyspace(shared, keys, database, command).await
-        }
-        Command::Connection(_) => unreachable!("the client runs the commands of its connection"),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::Options;
 use crate::outbox::{Outbox, PeerOutbox};
-use crate::users::creates_sole_session;
+use crate::users::{creates_lease, creates_sole_session};
 
 /// The owner that should execute these edits: this node if it may stamp, else the first
 /// reachable owner that `may_ask` accepts. Owners in the oldest layout come first, because they
@@ -70,7 +70,9 @@ pub(crate) fn next_coordinator(
             // Rule sole-session (D14).
             true => {
                 let first = best.and_then(|owner| outbox.peer(owner));
+                let heard = best.and_then(|owner| cluster.last_received(owner)).unwrap_or_default();
                 now.since(outgoing.began) < first.map_or(STALLED_MS, PeerOutbox::stalled_ms)
+                    && !(creates_lease(commit) && first.is_some_and(|it| it.is_stalled(heard, now)))
             }
             false => outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS),
         };

@@ -133,9 +133,8 @@ impl<'a> Commands<'a> {
                     value => Ok(Reply::Array(vec![value?])),
                 }
             }
-            Command::Keyspace(command) => {
-                execute::run_for_keyspace(self.shared, self.batch.keys(), self.database, command)
-                    .await
+            Command::Keyspace(_) => {
+                execute::run(self.shared, self.batch.keys(), self.database, command).await
             }
         }
     }

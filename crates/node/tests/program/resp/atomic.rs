@@ -276,7 +276,7 @@ fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
         (holder.read().unwrap() == Reply::Integer(1) && has_begun).then_some(replies)
     };
     let replies = wait_for("the script outlasts the commands", attempt).unwrap();
-    assert_eq!(replies[0].matches("-LOADING").count(), 2, "{replies:?}");
+    assert_eq!(replies[0].matches("-LOADING the key is busy").count(), 2, "{replies:?}");
     assert!(replies[1].starts_with("[-LOADING") && replies[1].contains("-TRYAGAIN"), "{replies:?}");
     assert_eq!(replies[2..], ["[nil 1]", "1", "OK"]);
 }

@@ -1,0 +1,83 @@
+//! The Redis port of a process, and clients on the same machine.
+
+use std::io::Cursor;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use replica::Replica;
+use resp_server::{Listener, Server};
+use test_support::resp::{Reply, RespClient, encode};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
+
+/// What a socket holds in each direction.
+const SOCKET_BYTES: usize = 1 << 20;
+
+#[derive(Clone)]
+pub(crate) struct Port(mpsc::UnboundedSender<DuplexStream>);
+
+/// Commands that a client sends together. `; ` separates them, and `_` is a space in an argument.
+pub(crate) struct Request {
+    pub(crate) at: Instant,
+    pub(crate) commands: String,
+}
+
+/// The reply to the last command of a request, and how long after the time of the request it came.
+pub(crate) struct Answer {
+    pub(crate) reply: Reply,
+    pub(crate) time: Duration,
+}
+
+impl Port {
+    pub(crate) fn start(replica: &Replica) -> Self {
+        let (connections, accepted) = mpsc::unbounded_channel();
+        let server = Server::start(replica, None).expect("users have no limit");
+        tokio::spawn(server.serve(Listener::in_memory(accepted), Box::pin(std::future::pending())));
+        Self(connections)
+    }
+
+    /// Sends each request at its time through one new connection, without waiting for replies.
+    /// Fails if a command gets an error.
+    pub(crate) async fn send(self, requests: Vec<Request>) -> Result<Vec<Answer>> {
+        let (client, server) = tokio::io::duplex(SOCKET_BYTES);
+        self.0.send(server)?;
+        let (input, mut output) = tokio::io::split(client);
+        let write = async {
+            for request in &requests {
+                if Instant::now() < request.at {
+                    sleep_until(request.at).await;
+                }
+                for command in request.commands.split("; ") {
+                    let words = command.split(' ').map(|word| word.replace('_', " "));
+                    output.write_all(&encode(words)).await?;
+                }
+            }
+            anyhow::Ok(())
+        };
+        let read = async {
+            let mut input = BufReader::new(input);
+            let mut answers = Vec::new();
+            for request in &requests {
+                let mut reply = Reply::Null;
+                for command in request.commands.split("; ") {
+                    let mut bytes = Vec::new();
+                    reply = loop {
+                        ensure!(input.read_until(b'\n', &mut bytes).await? > 0, "the port closes");
+                        if let Ok(whole) = RespClient::new(Cursor::new(&mut bytes)).read() {
+                            break whole;
+                        }
+                    };
+                    ensure!(!has_error(&reply), "{command}: {reply}");
+                }
+                answers.push(Answer { reply, time: request.at.elapsed() });
+            }
+            Ok(answers)
+        };
+        Ok(tokio::try_join!(write, read)?.1)
+    }
+}
+
+fn has_error(reply: &Reply) -> bool {
+    reply.is_error("") || matches!(reply, Reply::Array(replies) if replies.iter().any(has_error))
+}
