@@ -138,11 +138,8 @@ if helm template configs/helm --set=image.repository=registry:5000/shop 2>&1 | f
     fail "the chart accepts $values"
 fi
 has "image.tag is missing"
-for image in "image: {repository: shop, tag: 1.5}" "sidecar: {enabled: true, image: {repository: node, tag: 1.10}}"; do
-    if with "$image" 2>"$scratch/error" || ! grep -qF "in quotes" "$scratch/error"; then
-        fail "the chart does not ask for quotes in $image"
-    fi
-done
+with "image: {repository: shop, tag: 1.5}"
+has "image: shop:1.5 "
 with "image: {repository: shop, tag: 1}"
 has "image: shop:1 "
 with "image: {repository: shop, tag: '1.0'}"

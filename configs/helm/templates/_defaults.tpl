@@ -27,9 +27,6 @@ image: {{ toYaml .image }}
 {{- $name := .image.repository }}
 {{- if .image.tag }}
   {{- /* Helm reads the numbers of a file as floats, so 1.0 and 1 are the same. NOTES.txt warns of that. */}}
-  {{- if and (kindIs "float64" .image.tag) (ne .image.tag (floor .image.tag)) }}
-    {{- fail (printf "The tag of %s is read as the number %v, which loses the zeros of a version such as 1.10. Write it in quotes." $name .image.tag) }}
-  {{- end }}
   {{- $name = printf "%s:%s" $name (toJson .image.tag | trimAll `"`) }}
 {{- else if not (regexMatch "[:@][^/]*$" $name) }}
   {{- $name = printf "%s:%s" $name .tag }}

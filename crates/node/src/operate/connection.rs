@@ -16,6 +16,9 @@ use crate::Result;
 use crate::cli::OperateArgs;
 use crate::run::Source;
 
+/// As the argument of `--node`, it also means a node that runs alone.
+const USUAL_NODE: &str = "127.0.0.1:7001";
+
 /// Where the manual starts a node that runs alone.
 const USUAL_REDIS_PORT: u16 = 6379;
 
@@ -28,20 +31,23 @@ pub(super) enum Operator {
 impl Operator {
     /// Connects to `--node`, or else to the node that the configuration describes.
     pub(super) async fn connect(args: &OperateArgs) -> Result<Self> {
-        if let Some(address) = &args.node {
-            return Self::connect_at(args, address).await;
-        }
         let source = Source::of(args.config.as_deref());
-        // A command that names a cluster or credentials must never reach a node that runs alone.
-        if args.certificate.is_none() && args.cluster.is_none() {
+        // A command that names another node, a cluster or credentials must never reach a node that
+        // runs alone.
+        let is_for_own_node = match &args.node {
+            Some(address) => {
+                address == USUAL_NODE && (args.config.is_some() || !has_credentials()?)
+            }
+            None => true,
+        };
+        if is_for_own_node && args.certificate.is_none() && args.cluster.is_none() {
             if let Some(config) = Config::load_if_alone(source.file())?
                 && let Some(port) = &config.resp().listen
             {
                 return Self::connect_to_port(port, config.resp_password()?.as_deref());
             }
             if source.file().is_none()
-                && operator_from_env()?.is_none()
-                && !Path::new(OPERATOR_FOLDER).exists()
+                && !has_credentials()?
                 && let Err(without_certificate) = identity(args)
             {
                 let port =
@@ -55,7 +61,10 @@ impl Operator {
                 });
             }
         }
-        Self::connect_to_described(args, source).await
+        match &args.node {
+            Some(address) => Self::connect_at(args, address).await,
+            None => Self::connect_to_described(args, source).await,
+        }
     }
 
     pub(super) async fn connect_at(args: &OperateArgs, address: &str) -> Result<Self> {
@@ -126,4 +135,8 @@ impl Operator {
         let name = status["name"].as_str().unwrap_or_default().parse()?;
         Ok(Self::RedisPort(name, Mutex::new(connection)))
     }
+}
+
+fn has_credentials() -> Result<bool> {
+    Ok(operator_from_env()?.is_some() || Path::new(OPERATOR_FOLDER).exists())
 }

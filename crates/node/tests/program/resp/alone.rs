@@ -82,3 +82,10 @@ fn a_command_for_a_named_node_never_reaches_the_node_that_runs_alone() {
     }
     expect(&mut node.client(), &[("GET sess:1", "ada")]);
 }
+
+#[test]
+fn a_command_that_spells_out_the_default_address_reaches_the_node_that_runs_alone() {
+    let node = Node::alone(&[]);
+    let output = beside(&node, "status --node 127.0.0.1:7001").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
