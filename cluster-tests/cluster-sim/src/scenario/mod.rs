@@ -100,6 +100,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "cut-then-tunnel", run: brief_cuts::cut_then_tunnel },
     Scenario { name: "stop-in-tunnel", run: brief_cuts::stop_in_tunnel },
     Scenario { name: "round-trips", run: round_trips::of_each_request },
+    Scenario { name: "limited-login", run: round_trips::of_a_limited_login },
     Scenario { name: "datagrams", run: datagrams::of_each_request },
     Scenario { name: "blocked-worker", run: busy_application::blocked_worker },
     Scenario { name: "overtaken-login", run: round_trips::overtaken_login },

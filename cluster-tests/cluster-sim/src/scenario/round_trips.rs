@@ -52,6 +52,27 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// With a limit of sessions, a login needs the first owner, although another owner wrote last.
+// Tests rule fetch-without-keeping (N3).
+pub(super) fn of_a_limited_login(cluster: &Cluster) -> Result<()> {
+    cluster.set("session.max_per_user", 5);
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    let mut slowest = Duration::ZERO;
+    for visitor in 0..VISITORS {
+        let mut client = Client::new();
+        let login = format!("/login?user=user{visitor}");
+        time_of(cluster, &mut client, 0, &login)?;
+        time_of(cluster, &mut client, 0, "/incr")?;
+        sleep(4 * ROUND_TRIP);
+        slowest = time_of(cluster, &mut client, 1, &login)?.max(slowest);
+    }
+    let round_trips = slowest.div_duration_f64(ROUND_TRIP);
+    tracing::info!("{round_trips:.2} round trips");
+    ensure!(round_trips <= 4.5 + SLACK, "a login takes {round_trips:.2} round trips");
+    Ok(())
+}
+
 /// A user is signed out everywhere while a visitor signs in as that user. Whether the login holds or
 /// fails, the visitor keeps the attributes.
 // Tests rule login-rotates-id (D2).
