@@ -199,11 +199,6 @@ impl Replica {
     pub async fn stop(&self) -> Result<(), StopError> {
         self.shared.is_draining.store(true, Ordering::Relaxed);
         self.shared.driver.close();
-        // A blocked application would use up the time limits of the handover.
-        self.shared.spawner.run(Box::pin(self.clone().leave_and_close())).await
-    }
-
-    async fn leave_and_close(self) -> Result<(), StopError> {
         let left = self.leave().await;
         let flushed = self.flush().await;
         if let Err(error) = left.as_ref().and(flushed.as_ref())
@@ -233,13 +228,16 @@ impl Replica {
         let time_limit = self.shared.config.node().drain_timeout;
         let mut reports = tokio::time::interval(FLUSH_REPORT_INTERVAL);
         reports.tick().await;
-        let until = tokio::time::Instant::now() + time_limit;
+        // A test may have paused the clock of the caller's runtime.
+        let overdue = self.shared.spawner.run(async move { tokio::time::sleep(time_limit).await });
         let leave = membership.leave();
-        tokio::pin!(leave);
+        tokio::pin!(leave, overdue);
         loop {
             tokio::select! {
+                // A blocked application may find the handover complete and its time over.
+                biased;
                 () = &mut leave => return Ok(()),
-                () = tokio::time::sleep_until(until) => break,
+                () = &mut overdue => break,
                 _ = reports.tick() => {
                     let (owned, sessions) = self.shared.handoff_remaining();
                     tracing::info!("still handing over: {owned} slots, {sessions} sessions");

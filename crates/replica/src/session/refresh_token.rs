@@ -263,6 +263,7 @@ impl Repository {
         step: ExchangeStep,
     ) -> Result<Exchanged, Failure<Error>> {
         let key = token.key;
+        let arrived = self.now();
         for _ in 0..REFRESH_TRIES_MAX {
             let loaded = self.load(key, self.verify(key, &token.version_token)).await?;
             let Loaded::Session { data, lost } = loaded else {
@@ -272,7 +273,12 @@ impl Repository {
             let user = data.header.user.clone().ok_or(RefreshError::Ended)?;
             let now = self.now();
             let is_sent = step != ExchangeStep::First && step != ExchangeStep::Peek;
-            let (secret, version) = match verify(&data, &stored, &token.secret, now) {
+            let mut verdict = verify(&data, &stored, &token.secret, now);
+            if matches!(verdict, RefreshVerdict::Reused) {
+                // The grace may have ended while the application was blocked.
+                verdict = verify(&data, &stored, &token.secret, arrived);
+            }
+            let (secret, version) = match verdict {
                 RefreshVerdict::Again(secret) if is_sent => {
                     (secret, self.store_repeat(key, &data, &secret, now).await)
                 }

@@ -13,7 +13,9 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, Members};
-use crate::support::{BrowserExt as _, page, signed_in, until, until_user_has, visited};
+use crate::support::{
+    BrowserExt as _, MONTH, advance_clocks, page, signed_in, until, until_user_has, visited,
+};
 
 /// Enough that in `primary-backup` some have a copy on the busy instance, and some have none.
 const USERS: usize = 10;
@@ -130,4 +132,19 @@ async fn a_cancelled_login_ends_the_old_session_without_a_free_worker() {
     instance.overload(cluster.node(3), move || drop(session.save().now_or_never())).await;
     until_user_has(cluster.node(1), "grace", 1).await;
     until_user_has(cluster.node(1), "ada", 0).await;
+}
+
+#[tokio::test]
+async fn a_refresh_token_that_is_repeated_in_time_is_no_theft_although_its_request_resumes_late() {
+    let cluster = Cluster::in_step(Members::Agreed, 3, "replication.mode = 'primary-backup'").await;
+    let nodes = Vec::from_iter(cluster.nodes().cloned());
+    let token = nodes[0].create_refresh_token("ada", MONTH, "").await.unwrap().secret();
+    nodes[0].refresh(&token).await.unwrap();
+    let without_copy = nodes.iter().find(|node| node.status().sessions == 0).unwrap();
+    let mut repeat = Box::pin(without_copy.refresh(&token));
+    assert!((&mut repeat).now_or_never().is_none());
+    // The owner answers in order, so the first request has its answer too.
+    without_copy.refresh(&token).await.unwrap();
+    advance_clocks(&nodes, 40).await;
+    repeat.await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use axum::Router;
-use replica::config::{ConfigError, EndpointError, Fault, Problem, generate_token_key};
+use replica::config::{ConfigError, EndpointError, Fault, Problem, Program, generate_token_key};
 use replica::testing::Browser;
 use replica::{Config, PeerStatus, Replica, StartError};
 use tempfile::TempDir;
@@ -28,6 +28,7 @@ pub(crate) enum Members {
 /// The nodes n1, n2 and so on. Methods take the number in the name.
 pub(crate) struct Cluster {
     members: Members,
+    program: Program,
     /// The end of each configuration.
     pub(crate) extra: String,
     pub(crate) addresses: Vec<SocketAddr>,
@@ -42,15 +43,26 @@ impl Cluster {
     }
 
     pub(crate) async fn start_with(extra: &str) -> Self {
-        let cluster = Self::start_all(Members::Fixed, 3, extra).await;
+        let cluster = Self::start_all(Members::Fixed, 3, extra, Program::Application).await;
         cluster.settled().await;
         cluster
     }
 
     /// Starts `count` nodes and waits until they agree on their members.
     pub(crate) async fn agreed(count: usize, extra: &str) -> Self {
-        let cluster = Self::start_all(Members::Agreed, count, extra).await;
+        let cluster = Self::start_all(Members::Agreed, count, extra, Program::Application).await;
         cluster.ready().await;
+        cluster
+    }
+
+    /// Starts sidecars, which share the runtime of the test. On one thread, they do nothing between
+    /// two steps without an `await`, such as moving all clocks.
+    pub(crate) async fn in_step(members: Members, count: usize, extra: &str) -> Self {
+        let cluster = Self::start_all(members, count, extra, Program::NodeWithoutVisitors).await;
+        match members {
+            Members::Fixed => cluster.settled().await,
+            Members::Agreed => cluster.ready().await,
+        }
         cluster
     }
 
@@ -72,13 +84,20 @@ impl Cluster {
         write_secrets(folder.path(), count);
         let sockets: Vec<_> = (0..count).map(|_| UdpSocket::bind(ANY_PORT).unwrap()).collect();
         let addresses = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
-        Self { members, extra: extra.to_owned(), addresses, running: BTreeMap::new(), folder }
+        Self {
+            members,
+            program: Program::Application,
+            extra: extra.to_owned(),
+            addresses,
+            running: BTreeMap::new(),
+            folder,
+        }
     }
 
-    async fn start_all(members: Members, count: usize, extra: &str) -> Self {
+    async fn start_all(members: Members, count: usize, extra: &str, program: Program) -> Self {
         // Another process may take a free port before it is bound here.
         'attempt: loop {
-            let mut cluster = Self::new(members, count, extra);
+            let mut cluster = Self { program, ..Self::new(members, count, extra) };
             for number in 1..=count {
                 match cluster.try_start_node(number).await {
                     Ok(()) => {}
@@ -109,7 +128,7 @@ impl Cluster {
              tls = {{ ca = 'ca.pem', cert = 'n{number}.pem', key = 'n{number}.key' }}\n{}",
             self.extra
         );
-        Config::from_toml(&text, self.folder.path()).unwrap()
+        Config::from_toml(&text, self.folder.path()).unwrap().for_program(self.program)
     }
 
     /// Starts a node at its own address, with its own directory.
@@ -141,6 +160,16 @@ impl Cluster {
 
     pub(crate) fn crash(&mut self, number: usize) {
         self.running.remove(&number);
+    }
+
+    /// Each drop takes a moment, in which the other nodes could react.
+    pub(crate) fn crash_together(&mut self, numbers: &[usize]) {
+        std::thread::scope(|scope| {
+            for number in numbers {
+                let node = self.running.remove(number);
+                scope.spawn(|| drop(node));
+            }
+        });
     }
 
     /// Crashes a node and starts it on another port. It has not caught up yet.

@@ -4,7 +4,7 @@ use axum::Router;
 use replica::testing::Browser;
 use replica::{Replica, SessionLayer};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Members};
 use crate::support::{
     BrowserExt as _, CROSS_SITE, ID, advance_clocks, app, request, set_cookies, visited,
 };
@@ -21,7 +21,7 @@ struct Deploy {
 
 impl Deploy {
     async fn of(setting: &str) -> Self {
-        let mut cluster = Cluster::start().await;
+        let mut cluster = Cluster::in_step(Members::Fixed, 3, "").await;
         cluster.stop(2).await;
         cluster.extra = format!("session.cookie = {{ {setting} }}");
         cluster.start_node(2).await;

@@ -86,8 +86,7 @@ async fn a_key_whose_owners_are_gone_is_not_absent() {
     let (name, index) = (elsewhere(), elsewhere());
     set(&keys, &name, b"value").await.unwrap();
     keys.add_members(key(&index), &[b"old"]).await.unwrap();
-    cluster.crash(2);
-    cluster.crash(3);
+    cluster.crash_together(&[2, 3]);
     while cluster.node(1).status().members.len() > 1 {
         assert_eq!(keys.get(key(&name)).await, Err(KeyspaceError::NotReady));
     }

@@ -20,7 +20,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use replica::testing::Browser;
 use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Members};
 use crate::support::{
     COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, advance_clocks, follow_strict_link,
     log_out_on_old_node, request, set_cookies, streamed, user_of,
@@ -519,7 +519,7 @@ fn forbids(answer: &Response<String>, directive: &str) -> bool {
 /// Returns the history of each visitor who was let down.
 async fn run(same_site: &str, keeps_user: bool, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
     let settings = format!("session.cookie = {{ secure = false, same_site = '{same_site}' }}");
-    let cluster = Cluster::start_with(&settings).await;
+    let cluster = Cluster::in_step(Members::Fixed, 3, &settings).await;
     let nodes = [1, 2, 3].map(|number| cluster.node(number).clone());
     let [first, second, third] = nodes.each_ref().map(|node| layer(node, keeps_user));
     let apps = [app(first), app(second), nested_app(third)];

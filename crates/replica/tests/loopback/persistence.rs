@@ -216,7 +216,7 @@ async fn nodes_that_crash_together_wait_for_each_other() {
     let mut cluster = Cluster::agreed(3, &format!("{LOGS}{BACKUPS}")).await;
     let mut visitors = Visitors::arrive(cluster.app(1)).await;
     visitors.find_all(cluster.apps()).await;
-    (1..=3).for_each(|number| cluster.crash(number));
+    cluster.crash_together(&[1, 2, 3]);
     cluster.start_node(3).await;
     cluster.start_node(1).await;
     until_health_says(

@@ -19,7 +19,7 @@ use replica::{
 };
 use tower::ServiceExt as _;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Members};
 use crate::support::{
     BrowserExt as _, ID, TOKEN, page, reopen, signed_in, until, until_user_has, visited,
 };
@@ -256,7 +256,8 @@ async fn a_node_without_a_copy_notices_the_end_of_a_session() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn visitors_who_are_not_signed_in_have_a_shorter_idle_timeout() {
-    let cluster = Cluster::start_with("session.anonymous_idle_timeout = \"10m\"").await;
+    let cluster =
+        Cluster::in_step(Members::Fixed, 3, "session.anonymous_idle_timeout = \"10m\"").await;
     let mut guest = visited(cluster.app(1), "/incr").await;
     let mut ada = visited(cluster.app(1), "/login?user=ada").await;
     ada.ok(cluster.app(1), "/incr").await;
@@ -368,7 +369,7 @@ async fn a_new_timeout_replaces_the_session() {
 /// On the two nodes without a copy, the save is dropped while it fetches the latest one.
 #[tokio::test]
 async fn a_cancelled_renewal_leaves_one_session() {
-    let cluster = Cluster::agreed(4, MODES[1]).await;
+    let cluster = Cluster::in_step(Members::Agreed, 4, MODES[1]).await;
     for number in 1..=4 {
         let session = device(&cluster, number, "ada").await;
         let old = session.handle();
@@ -383,7 +384,7 @@ async fn a_cancelled_renewal_leaves_one_session() {
 /// On one thread, the other nodes have not heard of the refresh token when they are asked.
 #[tokio::test]
 async fn a_new_access_token_is_valid_on_every_node_at_once() {
-    let cluster = Cluster::start_with("replication.ack = 'local'").await;
+    let cluster = Cluster::in_step(Members::Fixed, 3, "replication.ack = 'local'").await;
     for number in [2, 3] {
         let token = cluster.node(1).create_refresh_token("ada", Duration::from_secs(3_600), "");
         let handle = token.await.unwrap().handle();

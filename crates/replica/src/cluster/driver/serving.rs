@@ -95,7 +95,8 @@ impl Driver {
                 break;
             }
         }
-        if is_starting {
+        // A blocked application may resume a request long after this process has rejoined.
+        if is_starting || self.clock.now() >= *deadline {
             *deadline = self.clock.now().plus(remaining_ms);
         }
         true
