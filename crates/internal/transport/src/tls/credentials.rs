@@ -9,9 +9,9 @@ use std::time::SystemTime;
 
 use rustls::crypto::CryptoProvider;
 #[cfg(feature = "aws-lc-rs")]
-use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::crypto::aws_lc_rs as library;
 #[cfg(not(feature = "aws-lc-rs"))]
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::ring as library;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, TrustAnchor, UnixTime};
@@ -120,6 +120,14 @@ impl Credentials {
 /// the application has no effect here.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(default_provider())
+}
+
+#[allow(
+    deprecated,
+    reason = "ring lacks a post-quantum key exchange, but the program has chosen it"
+)]
+fn default_provider() -> CryptoProvider {
+    library::default_provider()
 }
 
 /// Lets other TLS clients of a program use the provider of this crate. Without a default, they
