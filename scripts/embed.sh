@@ -354,6 +354,8 @@ block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
 add_dependencies docs/use/apis.md "cargo add tower-http"
 add_dependencies docs/use/how-to.md "--features testing"
+# For a test with a paused clock. With --dev, tokio and all that needs it would be built twice.
+cargo add tokio --features test-util
 [[ $option == --long ]] || share_dependencies
 mkdir examples tests
 pasted_guide >examples/pasted.rs

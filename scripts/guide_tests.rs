@@ -333,3 +333,20 @@ async fn an_own_server_is_healthy_and_stops_at_sigterm() {
     let (served, ()) = tokio::join!(use_your_own_server_1::run(node, listener, Router::new()), visit);
     served.unwrap();
 }
+
+/// A paused clock jumps to the next timeout whenever the test waits for another thread.
+#[tokio::test(start_paused = true)]
+async fn a_node_follows_the_paused_clock_of_a_test() {
+    let settings = format!(
+        "node = {{ name = 'n1', listen = '127.0.0.1:0' }}
+         cluster = {{ secret = '{}', seeds = [] }}",
+        replica::config::generate_secret()
+    );
+    let node = Replica::start(replica::Config::from_toml(&settings, ".").unwrap()).await.unwrap();
+    let life = async {
+        node.ready().await;
+        Browser::signed_in(&node, "ada").await.unwrap();
+        node.stop().await.unwrap();
+    };
+    tokio::time::timeout(10 * MINUTE, life).await.unwrap();
+}
