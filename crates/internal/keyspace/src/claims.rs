@@ -70,7 +70,9 @@ impl<H: Host> Claim<'_, H> {
     /// and may find that it has lost.
     pub(crate) async fn wait(&mut self) -> Result<()> {
         if matches!(self.state, ClaimState::NotAsked) {
-            let keys = self.keys.taking_over_if(self.without_turn == WithoutTurn::Proceed);
+            let may_proceed = self.without_turn == WithoutTurn::Proceed;
+            let mut keys = self.keys.taking_over_if(may_proceed);
+            keys.1.skips_backups = may_proceed;
             self.state = ClaimState::Waiting(keys.ask_for_turn(self.key, self.until));
         }
         let ClaimState::Waiting(answer) = &mut self.state else { return Ok(()) };

@@ -14,21 +14,30 @@ use session::{Edit, SKEW_MS_MAX};
 use tokio::time::Instant;
 
 use crate::record::{self, Record, Role};
+use crate::sessions::KeyHash;
 use crate::writing::Attempt;
 use crate::{Host, Keyspace, KeyspaceError, Kind, Result, Scope};
+
+/// The outcome of an edit that is on its way to the other owners.
+pub(crate) type Deferred = Shared<BoxFuture<'static, Result<Attempt>>>;
 
 /// What the steps of one command, script or transaction share.
 #[derive(Default)]
 pub(crate) struct CommandState {
     pub(crate) arrived: Option<Instant>,
-    pub(crate) has_turn: AtomicBool,
+    /// The keys whose turns it has.
+    turns: Mutex<Vec<KeyHash>>,
     has_missed_turn: AtomicBool,
     may_defer: bool,
-    deferred: Mutex<Vec<Shared<BoxFuture<'static, Result<Attempt>>>>>,
+    deferred: Mutex<Vec<Deferred>>,
 }
 
 impl CommandState {
-    fn deferred(&self) -> MutexGuard<'_, Vec<Shared<BoxFuture<'static, Result<Attempt>>>>> {
+    pub(crate) fn turns(&self) -> MutexGuard<'_, Vec<KeyHash>> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn deferred(&self) -> MutexGuard<'_, Vec<Deferred>> {
         self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -46,11 +55,13 @@ impl<H: Host> Keyspace<H> {
     /// edit counts as made just before that end.
     pub async fn confirm_edits(&self) -> Result<()> {
         let Some(command) = &self.1.command else { return Ok(()) };
-        loop {
-            let Some(edit) = command.deferred().last().cloned() else { return Ok(()) };
-            edit.clone().await?;
-            command.deferred().pop_if(|last| last.ptr_eq(&edit));
+        let edits = command.deferred().clone();
+        let mut outcome = Ok(());
+        for edit in edits {
+            outcome = outcome.and(edit.await.map(drop));
         }
+        command.deferred().retain(|edit| !matches!(edit.peek(), Some(Ok(_))));
+        outcome
     }
 
     /// True if a [`KeyspaceError::NotReady`] of this command means that its key is busy.
@@ -72,7 +83,8 @@ impl<H: Host> Keyspace<H> {
     pub(crate) fn may_defer(&self, record: &Record, edits: &[Edit]) -> bool {
         let Some(command) = &self.1.command else { return false };
         let expires_soon = record.end() <= self.host().cluster_time().plus(SKEW_MS_MAX);
-        let is_safe = if command.has_turn.load(Relaxed) {
+        let user = record.data.header.user.as_ref();
+        let is_safe = if command.turns().iter().any(|hash| Some(&hash.0) == user) {
             !expires_soon || edits.iter().all(|edit| edit.name().as_str() != EXPIRES_AT)
         } else {
             !expires_soon && matches!(record.role, Role::Data(Kind::Set | Kind::SortedSet))
@@ -101,5 +113,63 @@ impl<H: Host> Keyspace<H> {
             let is_current = node.store().version(record.id).covers_all(&record.data.version);
             is_current && node.is_member() && node.clock() == ClockState::Right
         }) == Some(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use crate::Key;
+    use crate::test_host::TestHost;
+
+    const KEY: Key<'static> = Key { database: 0, name: b"attempts" };
+
+    #[tokio::test]
+    async fn a_reply_waits_for_the_edits_of_earlier_turns() {
+        let host = TestHost::new();
+        let keys = host.keyspace();
+        keys.add_integer(KEY, None, 1).await.unwrap();
+        let held_back = host.acknowledgements.lock().await;
+        let [writer, first, second] = [(); 3].map(|()| keys.for_command(Instant::now(), true));
+        let turns = writer.take_turns(&[KEY]).await.unwrap();
+        assert_eq!(writer.add_integer(KEY, None, 1).await, Ok(2));
+        drop(turns);
+        // A transaction may take one turn twice, and must not wait for itself.
+        for reader in [&first, &second, &second] {
+            // On a slow machine the lease is over, and the turn itself waits for the edit.
+            if reader.take_turns(&[KEY]).await.is_ok() {
+                assert_eq!(reader.confirm_edits().now_or_never(), None);
+            }
+        }
+        drop(held_back);
+        assert_eq!(second.confirm_edits().await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_addition_is_deferred_only_under_the_turn_of_its_own_key() {
+        let host = TestHost::new();
+        let keys = host.keyspace().for_command(Instant::now(), true);
+        let undeclared = Key { database: 1, ..KEY };
+        let script = keys.begin_script(keys.take_turns(&[KEY]).await.unwrap());
+        for (key, reply) in [(undeclared, None), (KEY, Some(Ok(2)))] {
+            keys.add_integer(key, None, 1).await.unwrap();
+            let _held_back = host.acknowledgements.lock().await;
+            assert_eq!(script.keys().add_integer(key, None, 1).now_or_never(), reply);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_edit_does_not_end_the_wait_for_the_others() {
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
+        let command = keys.1.command.as_ref().unwrap();
+        let failed = ready(Err(KeyspaceError::Uncertain)).boxed().shared();
+        command.deferred().push(failed.clone());
+        for _ in 0..2 {
+            assert_eq!(keys.confirm_edits().await, Err(KeyspaceError::Uncertain));
+        }
+        command.deferred().extend([pending().boxed().shared(), failed]);
+        assert_eq!(keys.confirm_edits().now_or_never(), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
+use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
 use session::{Edit, SessionKey, SessionLimits, Time, UserName};
 use tokio::sync::broadcast::Receiver;
 
@@ -40,7 +40,7 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// Reads one session.
     fn read_session(&self, key: SessionKey) -> impl Future<Output = OpenOutcome> + Send;
 
-    /// Creates a session, and waits for all owners. `timeout` limits the search for an owner.
+    /// Creates a session. `timeout` limits the search for an owner.
     fn create_session(
         &self,
         new: NewSession<'_>,
@@ -94,4 +94,6 @@ pub struct NewSession<'a> {
     pub life_ms: u64,
     /// Its first edits.
     pub edits: &'a [Edit],
+    /// The owners for which its creation waits.
+    pub level: Ack,
 }

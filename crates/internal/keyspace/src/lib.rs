@@ -86,6 +86,8 @@ struct Scope {
     turns: turns::TurnPolicy,
     /// See [`Keyspace::taking_over_if`].
     takes_over: bool,
+    /// True if a new lease need only reach its first owner, with which it may be lost.
+    skips_backups: bool,
     command: Option<Arc<deferred::CommandState>>,
     /// Only the handle of a [`Batch`] has it.
     provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,

@@ -54,7 +54,7 @@ const USER_HASH_BYTES: usize = 15;
 
 /// The hash of a database and a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct KeyHash(UserName);
+pub(crate) struct KeyHash(pub(crate) UserName);
 
 impl KeyHash {
     pub(crate) fn of(key: Key<'_>) -> Self {
@@ -199,8 +199,14 @@ impl<H: Host> Keyspace<H> {
         edits: &[Edit],
         timeout: Duration,
     ) -> Result<Creation> {
-        let KeyHash(user) = KeyHash::of(key);
-        let session = NewSession { key: id, user, life_ms: RECORD_LIFE_MS_MAX, edits };
+        let hash = KeyHash::of(key);
+        // Rule sole-session (D14).
+        let skips_backups = self.1.skips_backups
+            && !self.0.settings.ack_required
+            && self.read_local_key(&hash, |local| Some(local.is_first_owner())) != Some(true);
+        let level = if skips_backups { Ack::Local } else { Ack::All };
+        let session =
+            NewSession { key: id, user: hash.0, life_ms: RECORD_LIFE_MS_MAX, edits, level };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
         if outcome == CommitOutcome::TooManySessions {
             return Ok(Creation::AlreadyExists);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::{
-    Ack, Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node, OpenOutcome,
+    Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node, OpenOutcome,
     Options, RangePage, Ticket, View,
 };
 use session::{
@@ -27,6 +27,8 @@ pub(crate) struct TestHost {
     now: Arc<Mutex<Time>>,
     life_ms_max: Arc<Mutex<u64>>,
     evicts_keys: bool,
+    /// While a test holds it, commits take effect but get no answer.
+    pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl TestHost {
@@ -55,6 +57,7 @@ impl TestHost {
             now: Arc::new(now.into()),
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
+            acknowledgements: Arc::default(),
         }
     }
 
@@ -161,12 +164,16 @@ impl Host for TestHost {
             lifecycle: Lifecycle::Create(header),
             context: VersionVector::new(),
             edits: new.edits.to_vec(),
-            level: Ack::All,
+            level: new.level,
         })
     }
 
     async fn commit(&self, commit: Commit, _: Duration) -> CommitOutcome {
-        self.execute(commit)
+        let outcome = self.execute(commit);
+        if self.acknowledgements.try_lock().is_err() {
+            drop(self.acknowledgements.lock().await);
+        }
+        outcome
     }
 
     fn commit_detached(&self, commit: Commit) {

@@ -14,13 +14,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use protocol::limits::STALLED_MS;
-use protocol::{Ack, Commit, Lifecycle};
+use protocol::{Ack, Commit, Lifecycle, StateRef};
 use session::reserved::{EXPIRES_AT, RECORD_IDENTITY};
 use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::deferred::Deferred;
 use crate::entry::Entry;
 use crate::limits::{
     LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR,
@@ -56,8 +59,10 @@ pub(crate) struct Queue<H: Host> {
     lease: Option<Lease>,
     /// The signature of this node, while it waits for a lease.
     waits_since: Option<Time>,
-    /// The scripts that have run under the lease. It must outlast their deferred edits.
-    finished: Vec<Keyspace<H>>,
+    /// Stands for all deferred edits under the lease. Its end and later replies wait for them.
+    edits: Option<Deferred>,
+    /// True until a script comes that must not run without its turn.
+    skips_backups: bool,
 }
 
 struct Lease {
@@ -126,19 +131,20 @@ impl<H: Host> Keyspace<H> {
             return Err(self.miss_turn());
         };
         let mut ended = None;
-        if let Queue { lease: Some(lease), finished, .. } = &mut *queue
-            && !self.may_share(lease, arrived)
+        let needs_backups = queue.skips_backups && !self.1.skips_backups;
+        if let Some(lease) = &queue.lease
+            && (needs_backups || !self.may_share(lease, arrived))
         {
-            for script in &*finished {
-                // The script itself reports a failure.
-                let confirmed = timeout_at(until, script.confirm_edits()).await;
-                let _ = confirmed.map_err(|_| self.miss_turn())?;
+            if let Some(edits) = queue.edits.clone()
+                && timeout_at(until, edits).await.is_err()
+            {
+                return Err(self.miss_turn());
             }
             self.end_lease(lease);
-            ended = queue.lease.take();
+            ended = queue.lease.take().filter(|_| !needs_backups);
         }
         if queue.lease.is_none() {
-            queue.finished.clear();
+            queue.skips_backups &= self.1.skips_backups;
             let is_wanted = || Instant::now() < until && is_wanted();
             queue.lease = self.wait_for_lease(&mut queue, ended, is_wanted).await?;
             queue.waits_since = None;
@@ -148,7 +154,8 @@ impl<H: Host> Keyspace<H> {
             return Err(self.miss_turn());
         }
         if let Some(command) = &self.1.command {
-            command.has_turn.store(true, Ordering::Relaxed);
+            command.turns().push(queue.hash.clone());
+            command.deferred().extend(queue.edits.clone());
         }
         Ok(Turn(queue, self.clone()))
     }
@@ -162,7 +169,14 @@ impl<H: Host> Keyspace<H> {
         // The first lease of a burst decides its winners, before other claims run out of time.
         let open_for = if lease.has_waited { Duration::ZERO } else { 4 * lease.creation_time };
         lease.taken.elapsed() < lease.shared_for()
+            && !self.is_taken_over(lease)
             && (!is_wanted || arrived < lease.taken + open_for.max(WANTED_LEASE_SHARED_FOR))
+    }
+
+    fn is_taken_over(&self, lease: &Lease) -> bool {
+        self.host().read_own_copies(lease.record, |node| {
+            matches!(node.store().get(lease.record), Some(StateRef::Ended(_)))
+        }) == Some(true)
     }
 
     fn queue_of(&self, key: Key<'_>) -> Arc<Mutex<Queue<H>>> {
@@ -177,7 +191,8 @@ impl<H: Host> Keyspace<H> {
             hash: hash.clone(),
             lease: None,
             waits_since: None,
-            finished: Vec::new(),
+            edits: None,
+            skips_backups: true,
         };
         let queue = Arc::new(Mutex::new(queue));
         queues.insert(hash, Arc::downgrade(&queue));
@@ -192,7 +207,8 @@ impl<H: Host> Keyspace<H> {
         ended: Option<Lease>,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Lease>> {
-        let keys = self.plain();
+        let mut keys = self.plain();
+        keys.1.skips_backups = queue.skips_backups;
         let name = format!("turn:{}", queue.hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };
         let signature = queue.waits_since.get_or_insert_with(|| keys.now()).0.to_be_bytes();
@@ -301,7 +317,7 @@ impl<H: Host> Turn<H> {
     pub async fn keep(&mut self) -> bool {
         let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return true };
         if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
-            return true;
+            return !keys.is_taken_over(lease);
         }
         let began = Instant::now();
         let expiry = keys.now().plus(LEASE_MS);
@@ -334,10 +350,21 @@ impl<H: Host> Turn<H> {
         // A command may be dropped after its runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let Self(mut guard, script) = self;
-        guard.finished.push(script.clone());
+        let mut edits = Vec::from_iter(guard.edits.take());
+        if let Some(command) = &script.1.command {
+            command.turns().retain(|hash| *hash != guard.hash);
+            edits.extend_from_slice(&command.deferred());
+        }
+        edits.retain(|edit| edit.peek().is_none());
+        let (confirm, confirmed) = oneshot::channel::<()>();
+        if !edits.is_empty() {
+            // Only the script that has made an edit reports its failure.
+            guard.edits = Some(confirmed.map(|_| Ok(Attempt::Written)).boxed().shared());
+        }
         let queue = OwnedMutexGuard::mutex(&guard).clone();
         runtime.spawn(async move {
-            let _ = script.confirm_edits().await;
+            join_all(edits).await;
+            drop(confirm);
             sleep(LEASE_LINGER).await;
             drop(queue);
         });
@@ -402,6 +429,32 @@ mod tests {
         assert!(there.take_turn_until(KEY, soon()).await.is_ok());
         turn.0.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
         assert!(!turn.keep().await);
+    }
+
+    #[tokio::test]
+    async fn a_lease_that_was_taken_over_is_neither_kept_nor_shared() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace(), host.keyspace()];
+        let mut turn = here.take_turn_until(KEY, soon()).await.unwrap();
+        assert!(turn.keep().await);
+        there.end_lease(turn.0.lease.as_ref().unwrap());
+        let _rival = there.take_turn_until(KEY, soon()).await.unwrap();
+        assert!(!turn.keep().await);
+        turn.finish();
+        assert_eq!(here.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+    }
+
+    #[tokio::test]
+    async fn a_script_shares_no_lease_that_may_lack_backups() {
+        let script = TestHost::new().keyspace();
+        let mut logout = script.clone();
+        logout.1.skips_backups = true;
+        let turn = logout.take_turn_until(KEY, soon()).await.unwrap();
+        let first = turn.0.lease.as_ref().unwrap().record;
+        turn.finish();
+        let turn = script.take_turn_until(KEY, soon()).await.unwrap();
+        assert_ne!(turn.0.lease.as_ref().unwrap().record, first);
+        assert!(!turn.0.skips_backups);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use keyspace::{Batch, Key, KeyspaceError};
 use replica::Replica;
 use replica::keyspace::Keyspace;
-use resp::{Command, ConnectionCommand, Expiry};
+use resp::{Command, Condition, ConnectionCommand, Expiry, KeyCommand};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::execute::{self, Outcome};
@@ -30,6 +30,7 @@ struct Transaction {
     expiries: Vec<(Name, Expiry)>,
     /// True if all its writes are deletions. They run even if the turns do not come.
     only_deletes: bool,
+    is_limiter: bool,
     /// The first command begins the batch.
     batch: OnceCell<keyspace::Result<Mutex<Batch<Replica>>>>,
 }
@@ -75,8 +76,9 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     }
     let only_deletes =
         commands.iter().flatten().all(|command| command.deletes() || !may_write(command));
+    let is_limiter = is_limiter(commands);
     let transaction =
-        Arc::new(Transaction { turns, expiries, only_deletes, batch: OnceCell::new() });
+        Arc::new(Transaction { turns, expiries, only_deletes, is_limiter, batch: OnceCell::new() });
     let mut parts = Vec::new();
     for sets_last_expiry in sets_last_expiry {
         parts.push(Part { transaction: transaction.clone(), sets_last_expiry });
@@ -116,6 +118,22 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
         }
     }
     uses
+}
+
+/// True if the commands add to a counter, and otherwise only read, create or prolong keys.
+fn is_limiter(commands: &[Option<&Command>]) -> bool {
+    use KeyCommand::{AddDecimal, AddInteger, Set, SetIfAbsent};
+    let mut adds = false;
+    for command in commands.iter().flatten() {
+        match command {
+            Command::Key(_, AddInteger(..) | AddDecimal(..)) => adds = true,
+            Command::Key(_, SetIfAbsent(_) | Set(_, Condition::IfAbsent, _)) => {}
+            Command::Key(_, command) if command.only_extends_life() => {}
+            _ if may_write(command) => return false,
+            Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => {}
+        }
+    }
+    adds
 }
 
 fn may_write(command: &Command) -> bool {
@@ -172,7 +190,7 @@ impl Transaction {
     async fn begin(&self, keys: &Keyspace) -> keyspace::Result<Mutex<Batch<Replica>>> {
         let turns: Vec<Key<'_>> = self.turns.iter().map(key_of).collect();
         // A one-time code must not reach two clients, even if a node pauses.
-        let turns = keys.taking_over_if(!self.only_deletes).take_turns(&turns).await?;
+        let turns = keys.taking_over_if(self.is_limiter).take_turns(&turns).await?;
         let mut expiries = Vec::new();
         for (name, expiry) in &self.expiries {
             expiries.push((key_of(name), execute::expiry(*expiry)));

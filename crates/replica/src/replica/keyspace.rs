@@ -9,7 +9,7 @@ pub use ::keyspace::{
 };
 use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
 use parking_lot::Mutex;
-use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
+use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
 use session::{SessionKey, Time};
 use tokio::sync::broadcast::Receiver;
 
@@ -170,7 +170,7 @@ impl Host for Replica {
             idle_ms: new.life_ms,
             replaces: None,
         };
-        self.shared.driver.create_once(new.key, &creation, new.edits, Ack::All, timeout).await.1
+        self.shared.driver.create_once(new.key, &creation, new.edits, new.level, timeout).await.1
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> impl Future<Output = CommitOutcome> {

@@ -26,7 +26,7 @@ impl Node {
     pub(super) fn start_commit(
         &mut self,
         ticket: Ticket,
-        mut commit: Commit,
+        commit: Commit,
         deadline: Time,
         now: Time,
     ) {
@@ -49,10 +49,6 @@ impl Node {
         };
         if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
             return self.answer(Requester::Local(ticket), CommitOutcome::Gone);
-        }
-        // Rule sole-session (D14): the first owner alone decides who gets a lease.
-        if creates_lease(&commit) && self.options.required_ack == Ack::Local {
-            commit.level = Ack::Local;
         }
         self.forward(ticket, commit, deadline, now);
     }
