@@ -130,13 +130,8 @@ impl Node {
         let asks_all_owners = read.asks_all_owners
             || read.has_all_answers()
             || now.since(read.started) >= self.pending_reads.hedge_after_ms();
-        let mut fetch_targets = self.read_context().fetch_targets(read, asks_all_owners, now);
+        let fetch_targets = self.read_context().fetch_targets(read, asks_all_owners, now);
         let key = read.key;
-        // A sign-in would need the first owner (rule D9), and this answer saves its probe.
-        if self.options.user_limit.is_some() && !self.cluster.owns(key) {
-            let mut owners = self.cluster.placement.owners(key.slot());
-            fetch_targets.extend(owners.find(|owner| self.cluster.is_reachable(*owner)));
-        }
         let have = self.read_context().known_version(read);
         let Some(read) = self.pending_reads.get_mut(number) else {
             return;
@@ -219,6 +214,7 @@ impl Node {
             store: &self.store,
             cluster: &self.cluster,
             outside_holders: &self.outside_holders,
+            has_user_limit: self.options.user_limit.is_some(),
         }
     }
 

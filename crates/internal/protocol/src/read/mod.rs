@@ -21,6 +21,7 @@ pub(crate) struct ReadContext<'a> {
     pub(crate) store: &'a Store,
     pub(crate) cluster: &'a Cluster,
     pub(crate) outside_holders: &'a OutsideHolders,
+    pub(crate) has_user_limit: bool,
 }
 
 /// Result of a pending read.

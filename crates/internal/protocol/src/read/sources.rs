@@ -54,7 +54,11 @@ impl ReadContext<'_> {
     // Rule fetch-without-keeping (N3).
     fn likeliest_owner(&self, read: &PendingRead) -> Option<Incarnation> {
         let owners = self.cluster.placement.owners(read.key.slot());
-        let reachable = owners.filter(|owner| self.cluster.is_reachable(*owner));
+        let mut reachable = owners.filter(|owner| self.cluster.is_reachable(*owner));
+        if self.has_user_limit {
+            // A sign-in would need the first owner (rule D9), and its answer saves a probe.
+            return reachable.next();
+        }
         reachable.min_by_key(|owner| {
             let writes = read.required.iter().filter(|(writer, _)| writer.process() == *owner);
             Reverse(writes.map(|(_, time)| time).max())
