@@ -13,7 +13,7 @@ from waitress import serve
 OWN_CACHE = {"BACKEND": "django.core.cache.backends.dummy.DummyCache"}
 
 setup: dict[str, Any] = {"CACHES": {"default": dict(OWN_CACHE)}}
-exec(os.environ["SETUP_0"], setup)
+exec(os.environ["SETUP_0"], setup)  # noqa: S102 (the lines of the manual)
 if setup["CACHES"]["default"] != OWN_CACHE:
     sys.exit("the lines of the manual replace the cache of the application")
 sessions = setup["CACHES"]["sessions"]

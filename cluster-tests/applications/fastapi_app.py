@@ -8,7 +8,7 @@ from fastapi.responses import PlainTextResponse
 from starsessions import get_session_handler, regenerate_session_id
 
 app = FastAPI(default_response_class=PlainTextResponse)
-exec(os.environ["SETUP_0"])
+exec(os.environ["SETUP_0"])  # noqa: S102 (the lines of the manual)
 
 
 @app.get("/browse")

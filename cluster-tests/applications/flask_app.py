@@ -7,7 +7,7 @@ from flask import Flask, request, session
 from waitress import serve
 
 app = Flask(__name__)
-exec(os.environ["SETUP_0"])
+exec(os.environ["SETUP_0"])  # noqa: S102 (the lines of the manual)
 
 
 @app.get("/browse")
