@@ -10,6 +10,7 @@
 //! does not depend on signatures, and nodes of release 0.3.1 neither write nor read them.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use protocol::{Ack, Commit, Lifecycle, StateRef};
 use session::reserved::{EXPIRES_AT, RECORD_IDENTITY};
 use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::deferred::Deferred;
 use crate::entry::Entry;
@@ -169,13 +170,13 @@ impl<H: Host> Keyspace<H> {
         // The first lease of a burst decides its winners, before other claims run out of time.
         let open_for = if lease.has_waited { Duration::ZERO } else { 4 * lease.creation_time };
         lease.taken.elapsed() < lease.shared_for()
-            && !self.is_taken_over(lease)
+            && !self.has_lease_ended(lease.record)
             && (!is_wanted || arrived < lease.taken + open_for.max(WANTED_LEASE_SHARED_FOR))
     }
 
-    fn is_taken_over(&self, lease: &Lease) -> bool {
-        self.host().read_own_copies(lease.record, |node| {
-            matches!(node.store().get(lease.record), Some(StateRef::Ended(_)))
+    fn has_lease_ended(&self, lease: RecordId) -> bool {
+        self.host().read_own_copies(lease, |node| {
+            matches!(node.store().get(lease), Some(StateRef::Ended(_)))
         }) == Some(true)
     }
 
@@ -249,7 +250,26 @@ impl<H: Host> Keyspace<H> {
                     }
                 }
             } else if is_next || last_seen.elapsed() >= left_free_for {
-                match keys.try_lease(key, &entry).await {
+                let mut attempt = pin!(keys.try_lease(key, &entry));
+                let taken = match timeout(Duration::from_millis(STALLED_MS), &mut attempt).await {
+                    Ok(taken) => taken,
+                    // The first owner may have crashed. The next steps need not each wait for it.
+                    Err(_) => {
+                        self.probe_owners(&queue.hash);
+                        if let Some(lease) = present
+                            && self.has_lease_ended(lease)
+                        {
+                            // The repeated end probes the owners in the shard of the leases.
+                            self.host().commit_detached(ending(
+                                lease,
+                                VersionVector::new(),
+                                DISCARDED,
+                            ));
+                        }
+                        attempt.await
+                    }
+                };
+                match taken {
                     Ok(Some(lease)) => return Ok(Some(Lease { has_waited, ..lease })),
                     // If the record exists in spite of the error, it expires.
                     Ok(None) | Err(KeyspaceError::Unavailable) => {}
@@ -317,7 +337,7 @@ impl<H: Host> Turn<H> {
     pub async fn keep(&mut self) -> bool {
         let Queue { keys, lease: Some(lease), .. } = &mut *self.0 else { return true };
         if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
-            return !keys.is_taken_over(lease);
+            return !keys.has_lease_ended(lease.record);
         }
         let began = Instant::now();
         let expiry = keys.now().plus(LEASE_MS);
