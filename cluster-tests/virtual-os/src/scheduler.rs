@@ -94,8 +94,9 @@ impl Thread {
     pub(crate) fn exit(address: usize) {
         CURRENT.set(None);
         let mut scheduler = lock(&SCHEDULER);
-        let woken = scheduler.unblock(address, usize::MAX);
-        scheduler.ready.extend(woken);
+        while let Some(thread) = scheduler.unblock_first(address) {
+            scheduler.ready.push_back(thread);
+        }
         let next = scheduler.next();
         drop(scheduler);
         next.give_turn();
@@ -124,9 +125,12 @@ impl Thread {
     /// addresses: `parking_lot` decides by them whether a waiter gets a lock before its last owner.
     pub(crate) fn wake(&'static self, address: usize, count: usize) -> usize {
         let mut scheduler = lock(&SCHEDULER);
-        let woken = scheduler.unblock(address, count);
         scheduler.ready.push_front(self);
-        for thread in &woken {
+        let mut woken = 0;
+        while woken < count
+            && let Some(thread) = scheduler.unblock_first(address)
+        {
+            woken += 1;
             if ptr::eq(thread.machine, self.machine) {
                 scheduler.ready.push_front(thread);
             } else {
@@ -134,7 +138,7 @@ impl Thread {
             }
         }
         self.switch(scheduler);
-        woken.len()
+        woken
     }
 
     pub(crate) fn fill_random(&self, bytes: &mut [u8]) {
@@ -172,9 +176,10 @@ pub(crate) fn forget_threads(machine: &Machine) {
 }
 
 impl Scheduler {
-    fn unblock(&mut self, address: usize, count: usize) -> Vec<&'static Thread> {
-        let waiters = self.blocked.extract_if(.., |blocked| blocked.address == Some(address));
-        waiters.take(count).map(|blocked| blocked.thread).collect()
+    /// Does not allocate: `cargo x bench gate` would count that as part of a request.
+    fn unblock_first(&mut self, address: usize) -> Option<&'static Thread> {
+        let index = self.blocked.iter().position(|blocked| blocked.address == Some(address))?;
+        Some(self.blocked.remove(index).thread)
     }
 
     fn next(&mut self) -> &'static Thread {
