@@ -96,7 +96,10 @@ impl Node {
         keys.extend(&outdated);
         for (key, version) in self.outbox.acknowledge(from, batch, &keys) {
             self.count_ack((from, epoch), key, version.as_ref());
-            self.answer_hopeless(key, now);
+            // Rule ack-after-adopting (V2): an answer from a later epoch ends no wait.
+            if epoch <= self.cluster.view.epoch {
+                self.answer_hopeless(key, now);
+            }
         }
         for (key, refusal) in refused {
             let has_ended = refusal.end_delta(key).is_some();
