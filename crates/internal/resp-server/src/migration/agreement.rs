@@ -198,7 +198,9 @@ impl Watcher<'_> {
             self.renewed = None;
         }
         self.renew(CLAIM, if self.is_settled { SETTLED } else { OPEN }).await;
-        Ok((!self.is_settled).then_some(PortRisk::HidesKeys))
+        // If a move has ended during this look, the keys in the cluster are those of this port.
+        let hides_keys = !self.is_settled && migration.state().reported_phase == 0;
+        Ok(hides_keys.then_some(PortRisk::HidesKeys))
     }
 
     /// For a port that serves the keys of the cluster.
