@@ -244,7 +244,10 @@ impl Oracle {
 fn added_by(session: &Session, incarnation: Incarnation) -> i64 {
     let AttributeValue::Counter(counter) = session.content(&name(COUNTER)) else { return 0 };
     let signed = |total: u64| i64::try_from(total).unwrap_or(i64::MAX);
-    counter.totals(incarnation).map_or(0, |tally| signed(tally.plus) - signed(tally.minus))
+    match counter.iter().find(|(writer, _)| *writer == incarnation) {
+        Some((_, totals)) => signed(totals.plus) - signed(totals.minus),
+        None => 0,
+    }
 }
 
 /// The value of a counter; 0 if the session has none of this name.

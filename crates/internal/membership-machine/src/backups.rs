@@ -15,7 +15,7 @@ impl Backups {
     /// `None` if every member keeps every session.
     pub fn of(view: &View) -> Option<Self> {
         let layout = view.layouts.last()?;
-        let Copies::Count(copies) = layout.wanted() else { return None };
+        let Copies::Count(copies) = layout.copies else { return None };
         let backups = |copies: usize| copies.saturating_sub(1);
         let possible = backups(layout.owners_per_slot());
         Some(Self { wanted: backups(copies.get().into()), possible })

@@ -117,6 +117,7 @@ pub struct LocalLog {
     pub is_redundant: bool,
 }
 
-pub(crate) fn millis(duration: Duration) -> u64 {
+/// Whole milliseconds, at most `u64::MAX`.
+pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -161,7 +161,7 @@ impl Leader {
         if self.last_unanimous == Some(copies) || !view.members.iter().all(agrees) {
             return;
         }
-        if view.layouts.last().is_some_and(|layout| layout.wanted() == copies) {
+        if view.layouts.last().is_some_and(|layout| layout.copies == copies) {
             self.last_unanimous = Some(copies);
         } else if view.next_layout().is_none()
             && have_room_for(copies, known, view)

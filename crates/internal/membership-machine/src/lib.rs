@@ -85,6 +85,7 @@ pub use discovery::Wanted;
 pub use founding::LISTEN_MS;
 pub use inputs::{
     LocalLog, LocalNode, Observation, ObservedConnection, Settings, ShardStatus, Stage, TICK,
+    millis,
 };
 pub use joining::too_little_memory;
 pub use knowledge::Route;

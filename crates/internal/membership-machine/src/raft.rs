@@ -32,19 +32,13 @@ impl From<u64> for RaftId {
 }
 
 /// The node behind a Raft id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// openraft requires a default but uses it only in its own tests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftNode {
     /// Name of the node, used to reach it.
     pub name: MemberName,
     /// Failure zone.
     pub zone: Zone,
-}
-
-// openraft requires a default but uses it only in its own tests.
-impl Default for RaftNode {
-    fn default() -> Self {
-        Self { name: MemberName(SmolStr::new_static("")), zone: Zone::default() }
-    }
 }
 
 /// A Raft group. Messages of other groups are rejected, so neither another cluster of the same name
@@ -84,9 +78,6 @@ pub struct VoterStatus {
     pub raft: Option<RaftStatus>,
     /// Why Raft has stopped. It does not start again; start a new voter.
     pub problem: Option<SmolStr>,
-    /// True if other nodes replaced this voter while it was offline.
-    /// It starts no elections until Raft makes it a voter again.
-    pub is_replaced: bool,
 }
 
 /// Status of the Raft instance.

@@ -11,16 +11,9 @@ use crate::limits::LONG_MESSAGE_BYTES_MAX;
 
 /// The bytes are not exactly one value, or exceed the limit. Their sender has another version, or
 /// they were damaged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the bytes cannot be decoded")]
 pub struct Undecodable;
-
-impl std::fmt::Display for Undecodable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the bytes cannot be decoded")
-    }
-}
-
-impl std::error::Error for Undecodable {}
 
 /// Bytes that one decoding may read. Numbers and lengths count with their full width, even if their
 /// encoding was shorter. In memory, a container takes at most thirteen times as much

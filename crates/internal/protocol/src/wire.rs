@@ -75,32 +75,21 @@ pub struct Publication {
 }
 
 /// Why a frame was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// Longer than [`FRAME_BYTES_MAX`].
+    #[error("a frame is longer than {FRAME_BYTES_MAX} bytes")]
     TooLong,
     /// A wire version that this release does not support. Upgrade the older side.
+    #[error("a frame has wire version {0}; this node supports {supported}", supported = versions())]
     Version(u8),
     /// An unknown kind of frame.
+    #[error("a frame has the unknown kind {0}")]
     Kind(u8),
     /// The content does not match its kind, or has trailing bytes.
+    #[error("a frame cannot be decoded")]
     Undecodable,
 }
-
-impl std::fmt::Display for WireError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::TooLong => write!(f, "a frame is longer than {FRAME_BYTES_MAX} bytes"),
-            Self::Version(version) => {
-                write!(f, "a frame has wire version {version}; this node supports {}", versions())
-            }
-            Self::Kind(kind) => write!(f, "a frame has the unknown kind {kind}"),
-            Self::Undecodable => f.write_str("a frame cannot be decoded"),
-        }
-    }
-}
-
-impl std::error::Error for WireError {}
 
 /// The supported wire versions, as text.
 #[must_use]

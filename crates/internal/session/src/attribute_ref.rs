@@ -34,9 +34,9 @@ fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Erro
 const SINCE_FOLLOWS: u8 = 0x80;
 const SINCE_IS_BASE: u8 = 0x40;
 
-const COUNTER: u8 = AttributeKind::Counter as u8;
-const SET: u8 = AttributeKind::Set as u8;
-const REGISTER: u8 = AttributeKind::Register as u8;
+pub(crate) const COUNTER: u8 = AttributeKind::Counter as u8;
+pub(crate) const SET: u8 = AttributeKind::Set as u8;
+pub(crate) const REGISTER: u8 = AttributeKind::Register as u8;
 
 impl<'a> AttributeRef<'a> {
     /// An attribute that was never written.

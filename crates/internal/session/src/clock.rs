@@ -26,12 +26,6 @@ impl HybridClock {
         Self { incarnation, last: earlier.last }
     }
 
-    /// The writer in this clock's timestamps.
-    #[must_use]
-    pub const fn incarnation(&self) -> Incarnation {
-        self.incarnation
-    }
-
     /// The next timestamp: at least `now`, and greater than everything observed.
     // Rule hybrid-clock (H1).
     pub fn next_timestamp(&mut self, now: Time) -> Timestamp {

@@ -15,7 +15,7 @@
 
 use std::borrow::Cow;
 
-use crate::attribute_ref::{AttributeRef, ValueRef};
+use crate::attribute_ref::{AttributeRef, COUNTER, REGISTER, SET, ValueRef};
 use crate::name::check as check_name;
 use crate::packing::NO_BASE;
 use crate::{
@@ -29,9 +29,6 @@ const FRAGMENT: u8 = 1;
 const WHOLE: u8 = 2;
 
 const ABSENT: u8 = AttributeKind::Absent as u8;
-const COUNTER: u8 = AttributeKind::Counter as u8;
-const SET: u8 = AttributeKind::Set as u8;
-const REGISTER: u8 = AttributeKind::Register as u8;
 const HAS_SINCE: u8 = 0x80;
 
 /// By their numbers.

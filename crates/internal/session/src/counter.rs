@@ -32,15 +32,8 @@ impl PnCounter {
         i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// The totals of one writer.
-    #[must_use]
-    pub fn totals(&self, incarnation: Incarnation) -> Option<WriterTotals> {
-        let at = self.0.binary_search_by_key(&incarnation, |entry| entry.0).ok()?;
-        Some(self.0[at].1)
-    }
-
     /// The totals of all writers, sorted by writer.
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (Incarnation, WriterTotals)> + '_ {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (Incarnation, WriterTotals)> + '_ {
         self.0.iter().copied()
     }
 

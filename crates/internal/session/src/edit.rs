@@ -1,7 +1,6 @@
 //! Edits: what an application changes, and how a commit turns them into one delta.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -74,9 +73,12 @@ impl Edit {
 }
 
 /// Why a commit was refused. None of its edits took effect.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum EditError {
     /// The attribute is of another kind. Remove it first, or use another name.
+    #[error(
+        "attribute {name:?} is a {is:?}, not a {wanted:?}: remove it first or use another name"
+    )]
     Kind {
         /// Which attribute.
         name: AttributeName,
@@ -86,15 +88,19 @@ pub enum EditError {
         wanted: AttributeKind,
     },
     /// The register was written since the client read it. Read it again.
+    #[error("attribute {0:?} has changed since it was read: read it again")]
     Changed(AttributeName),
     /// The counter would overflow.
+    #[error("counter {0:?} would overflow")]
     Overflow(AttributeName),
     /// The session would have more attribute names than the limit, removed ones included.
+    #[error("the session would have more than {max} attribute names, removed ones included")]
     TooManyAttributes {
         /// The limit.
         max: u64,
     },
     /// The session would be larger than the limit.
+    #[error("the session would have {bytes} bytes, the limit is {max}")]
     TooLarge {
         /// Its size, in bytes.
         bytes: u64,
@@ -102,31 +108,6 @@ pub enum EditError {
         max: u64,
     },
 }
-
-impl fmt::Display for EditError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Kind { name, is, wanted } => write!(
-                f,
-                "attribute {name:?} is a {is:?}, not a {wanted:?}: remove it first or use \
-                 another name"
-            ),
-            Self::Changed(name) => {
-                write!(f, "attribute {name:?} has changed since it was read: read it again")
-            }
-            Self::Overflow(name) => write!(f, "counter {name:?} would overflow"),
-            Self::TooManyAttributes { max } => write!(
-                f,
-                "the session would have more than {max} attribute names, removed ones included"
-            ),
-            Self::TooLarge { bytes, max } => {
-                write!(f, "the session would have {bytes} bytes, the limit is {max}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for EditError {}
 
 /// Most commits change at most this many attributes.
 const DRAFTS_CAPACITY: usize = 8;

@@ -101,16 +101,9 @@ impl FromStr for SessionId {
 }
 
 /// The string is not a session id: expected 43 base64url characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("not a session id: expected 43 base64url characters")]
 pub struct ParseIdError;
-
-impl fmt::Display for ParseIdError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("not a session id: expected 43 base64url characters")
-    }
-}
-
-impl std::error::Error for ParseIdError {}
 
 impl UserName {
     /// The user's key. It shares its prefix with the user's sessions, but is never a session's key.

@@ -119,21 +119,12 @@ fn check_length(name: &str, bytes_max: usize) -> Result<(), NameError> {
 }
 
 /// A name is empty or too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a name must be 1 to {NAME_BYTES_MAX} bytes long, not {bytes} (a user name may have 255 \
+     once all nodes are upgraded)"
+)]
 pub struct NameError {
     /// Length of the refused name.
     pub bytes: usize,
 }
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "a name must be 1 to {NAME_BYTES_MAX} bytes long, not {} (a user name may have 255 \
-             once all nodes are upgraded)",
-            self.bytes
-        )
-    }
-}
-
-impl std::error::Error for NameError {}

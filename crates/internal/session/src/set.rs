@@ -64,12 +64,6 @@ impl OrSet {
         self.elements.iter().map(|(element, stamps)| (element, stamps.as_slice()))
     }
 
-    /// True if `element` is in the set.
-    #[must_use]
-    pub fn contains(&self, element: &EncodedValue) -> bool {
-        self.find(element).is_ok()
-    }
-
     fn find(&self, element: &EncodedValue) -> Result<usize, usize> {
         self.elements.binary_search_by(|(held, _)| held.cmp(element))
     }
@@ -225,7 +219,7 @@ mod tests {
             set.insert(&element.into(), stamp(hlc, 1), &version(&[stamp(hlc - 1, 1)]));
         }
         assert!(set.iter().eq([&EncodedValue::from("a"), &EncodedValue::from("b")]));
-        assert!(set.contains(&"a".into()) && !set.contains(&"c".into()));
+        assert!(set.find(&"a".into()).is_ok() && set.find(&"c".into()).is_err());
     }
 
     /// Tests rule remove-only-seen (A3).
@@ -236,10 +230,10 @@ mod tests {
         set.insert(&x, seen, &VersionVector::new());
         set.insert(&x, unseen, &VersionVector::new());
         assert!(set.remove(&x, own, &version(&[seen])));
-        assert!(set.contains(&x));
+        assert!(set.find(&x).is_ok());
         assert!(!set.remove(&x, own, &version(&[seen])), "nothing is left to remove");
         assert!(set.remove(&x, own, &version(&[unseen])));
-        assert!(!set.contains(&x));
+        assert!(set.find(&x).is_err());
         assert!(!set.remove(&x, own, &version(&[unseen])));
         assert!(set.is_covered_by(&version(&[seen, unseen, own])));
         assert!(!set.is_covered_by(&version(&[seen, unseen])), "a removal is a change");

@@ -261,15 +261,6 @@ impl SessionState {
             },
         }
     }
-
-    /// The delta that creates a whole copy at a node that has none.
-    #[must_use]
-    pub fn to_delta(&self, key: SessionKey) -> crate::Delta {
-        match self {
-            Self::Alive(session) => session.extract(key, &VersionVector::new()),
-            Self::Ended(end) => crate::Delta { key, body: crate::DeltaBody::End(*end) },
-        }
-    }
 }
 
 impl Session {

@@ -139,27 +139,18 @@ fn parse(body: &[u8]) -> Result<VersionToken, TokenError> {
 }
 
 /// Why a version token is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Truncated, too long, or not base64url.
+    #[error("malformed token")]
     Malformed,
     /// Not signed by this cluster for this session.
+    #[error("token not signed by this cluster for this session")]
     Forged,
     /// Signed, but in the format of another release.
+    #[error("token from another release")]
     Layout,
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Malformed => "malformed token",
-            Self::Forged => "token not signed by this cluster for this session",
-            Self::Layout => "token from another release",
-        })
-    }
-}
-
-impl std::error::Error for TokenError {}
 
 #[cfg(test)]
 mod tests {

@@ -18,13 +18,14 @@ type Entry = (Incarnation, HybridTime);
 ///
 /// Entries are sorted by writer, one for each writer. One highest timestamp would not do: with two
 /// writers, "newest timestamp ≥ t" does not mean "all writes up to t" (Terry et al., PDIS '94).
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct VersionVector(Entries);
 
 /// A list whose clones need no allocation, because every request copies several version vectors.
 /// Most sessions have one writer.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 enum Entries {
+    #[default]
     None,
     One([Entry; 1]),
     Many(Arc<[Entry]>),
@@ -253,12 +254,6 @@ impl VersionVector {
     }
 }
 
-impl Default for VersionVector {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl From<Timestamp> for VersionVector {
     fn from(stamp: Timestamp) -> Self {
         Self(Entries::One([(stamp.incarnation, stamp.hlc)]))
@@ -275,14 +270,6 @@ impl FromIterator<Entry> for VersionVector {
         entries.sort_unstable_by_key(|&(incarnation, hlc)| (incarnation, Reverse(hlc)));
         entries.dedup_by_key(|entry| entry.0);
         Self(entries.into_iter().collect())
-    }
-}
-
-impl TryFrom<Vec<Entry>> for VersionVector {
-    type Error = UnsortedEntries;
-
-    fn try_from(entries: Vec<Entry>) -> Result<Self, UnsortedEntries> {
-        Self::from_sorted(entries)
     }
 }
 
@@ -323,16 +310,9 @@ impl fmt::Debug for VersionVector {
 }
 
 /// Received entries are not sorted, or one occurs twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("entries are not in strictly increasing order")]
 pub struct UnsortedEntries;
-
-impl fmt::Display for UnsortedEntries {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("entries are not in strictly increasing order")
-    }
-}
-
-impl std::error::Error for UnsortedEntries {}
 
 #[cfg(test)]
 mod tests {

@@ -11,38 +11,59 @@ use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::link::lane::Lane;
 
 /// Why a connection was refused, in either direction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Refusal {
     /// The client sent no certificate.
+    #[error("it presented no certificate")]
     NoCertificate,
     /// The certificate was issued by another authority.
+    #[error(
+        "it has another cluster.secret or cluster.name, or its certificate was issued by \
+         another authority"
+    )]
     OtherAuthority,
     /// The certificate has expired or is not valid yet.
+    #[error("its certificate has expired or is not valid yet")]
     OutsideValidity,
     /// The certificate is for another cluster.
+    #[error("its certificate is for another cluster")]
     OtherCluster,
     /// The certificate belongs to an operator, or its name is neither a node's nor an operator's.
+    #[error("its certificate is not a node's")]
     NotANode,
     /// The certificate belongs to a node that is not a peer of this one.
+    #[error("its certificate is for a node that is not a peer of this one")]
     UnknownName,
     /// The certificate belongs to this node, or does not match the dialled node.
+    #[error("its certificate does not match the dialled node")]
     OtherName,
     /// The certificate or the handshake is invalid in some other way.
+    #[error("the handshake failed")]
     Handshake,
     /// The first message after the handshake was invalid.
+    #[error("its first message was invalid")]
     StreamHeader,
     /// The handshake was not completed in time.
+    #[error("the handshake was not completed in time")]
     Slow,
     /// Too many concurrent connections or handshakes.
+    #[error("too many concurrent connections")]
     Busy,
     /// The node is not a peer, and the limit for such nodes is reached
     /// ([`EndpointConfig::strangers_max`](crate::EndpointConfig::strangers_max)).
+    #[error("too many unknown nodes are already connected")]
     TooManyStrangers,
     /// The client requested the protocol for operators without an operator's certificate.
+    #[error("its certificate is not an operator's")]
     NotAnOperator,
     /// The certificate was revoked.
+    #[error("its certificate was revoked")]
     Revoked,
     /// Another process with the certificate of the same node is connected and answers.
+    #[error(
+        "two processes use one certificate; stop one, or issue it a certificate of its own \
+         with `replica-node cert node`"
+    )]
     NameInUse,
 }
 
@@ -84,34 +105,6 @@ impl Refusal {
             | Self::TooManyStrangers
             | Self::NameInUse => "it is unusable",
         }
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoCertificate => "it presented no certificate",
-            Self::OtherAuthority => {
-                "it has another cluster.secret or cluster.name, or its certificate was issued by \
-                 another authority"
-            }
-            Self::OutsideValidity => "its certificate has expired or is not valid yet",
-            Self::OtherCluster => "its certificate is for another cluster",
-            Self::NotANode => "its certificate is not a node's",
-            Self::UnknownName => "its certificate is for a node that is not a peer of this one",
-            Self::OtherName => "its certificate does not match the dialled node",
-            Self::Handshake => "the handshake failed",
-            Self::StreamHeader => "its first message was invalid",
-            Self::Slow => "the handshake was not completed in time",
-            Self::Busy => "too many concurrent connections",
-            Self::TooManyStrangers => "too many unknown nodes are already connected",
-            Self::NotAnOperator => "its certificate is not an operator's",
-            Self::Revoked => "its certificate was revoked",
-            Self::NameInUse => {
-                "two processes use one certificate; stop one, or issue it a certificate of its own \
-                 with `replica-node cert node`"
-            }
-        })
     }
 }
 

@@ -1,7 +1,5 @@
 //! Events of the endpoint, and reasons for the end of a link.
 
-use std::fmt;
-
 use bytes::Bytes;
 use quinn::{ConnectionError, VarInt};
 
@@ -38,40 +36,53 @@ pub enum Event {
 }
 
 /// Why a link ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DownReason {
     /// The peer was silent for the idle timeout, or for seconds on the data connection alone.
+    #[error("the connection timed out")]
     Silent,
     /// The peer was restarted and does not know the connection any more.
+    #[error("it was restarted")]
     Restarted,
     /// A newer link replaced this one: the peer was restarted, or had lost this link.
+    #[error("a newer link replaced it")]
     Superseded,
     /// The peer was stopped cleanly.
+    #[error("it was stopped")]
     PeerStopped,
     /// The peer closed the link, for this reason.
+    #[error("it closed the link: {0}")]
     PeerClosed(String),
     /// The peer closed the link because another process runs, or has since run, under the name of
     /// this node. Contains the message of the peer.
+    #[error("it closed the link: {0}")]
     NameInUse(String),
     /// The peer violated the framing.
+    #[error("protocol violation: {0}")]
     Violation(FrameViolation),
     /// [`Endpoint::disconnect`](crate::Endpoint::disconnect) was called, or the certificate of the
     /// peer was revoked. Contains the reason.
+    #[error("disconnected: {0}")]
     Disconnected(String),
     /// [`Endpoint::displace`](crate::Endpoint::displace) was called, with this reason.
+    #[error("disconnected: {0}")]
     Displaced(String),
     /// The peer is no longer in the list of peers.
+    #[error("it is no longer a peer")]
     Removed,
     /// The link reached its maximum age and is replaced.
+    #[error("the link reached its maximum age")]
     Aged,
     /// This endpoint was stopped.
+    #[error("this node was stopped")]
     Stopped,
 }
 
 /// A violation of the framing by a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameViolation {
     /// It announced a frame that exceeds the limit. Both values are in bytes.
+    #[error("a frame of {announced} bytes was announced, the limit is {limit}")]
     TooLong {
         /// The announced length.
         announced: usize,
@@ -79,42 +90,11 @@ pub enum FrameViolation {
         limit: usize,
     },
     /// It ended a lane in the middle of a frame.
+    #[error("a lane ended in the middle of a frame")]
     Truncated,
     /// It opened an unexpected stream, or reset one.
+    #[error("an unexpected stream")]
     Stream,
-}
-
-impl fmt::Display for FrameViolation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong { announced, limit } => {
-                write!(f, "a frame of {announced} bytes was announced, the limit is {limit}")
-            }
-            Self::Truncated => f.write_str("a lane ended in the middle of a frame"),
-            Self::Stream => f.write_str("an unexpected stream"),
-        }
-    }
-}
-
-impl fmt::Display for DownReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Silent => f.write_str("the connection timed out"),
-            Self::Restarted => f.write_str("it was restarted"),
-            Self::Superseded => f.write_str("a newer link replaced it"),
-            Self::PeerStopped => f.write_str("it was stopped"),
-            Self::PeerClosed(reason_text) | Self::NameInUse(reason_text) => {
-                write!(f, "it closed the link: {reason_text}")
-            }
-            Self::Violation(violation) => write!(f, "protocol violation: {violation}"),
-            Self::Disconnected(reason_text) | Self::Displaced(reason_text) => {
-                write!(f, "disconnected: {reason_text}")
-            }
-            Self::Removed => f.write_str("it is no longer a peer"),
-            Self::Aged => f.write_str("the link reached its maximum age"),
-            Self::Stopped => f.write_str("this node was stopped"),
-        }
-    }
 }
 
 /// Why a connection is closed, as an error code on the wire. Never change existing codes.

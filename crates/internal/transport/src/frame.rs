@@ -17,11 +17,11 @@ pub(crate) const HEADER_BYTES: usize = 4;
 /// The first byte of a short header is at least this. No length begins with it.
 const SHORT: u8 = 0x90;
 
-pub(crate) const SHORT_HEADER_BYTES: usize = 3;
+const SHORT_HEADER_BYTES: usize = 3;
 
 /// A frame leaves out at most this many bytes: enough for an address, and too few for the length of
 /// a datagram to tell anything about the content after it.
-pub(crate) const REPEATED_BYTES_MAX: usize = 40;
+const REPEATED_BYTES_MAX: usize = 40;
 
 /// The header of a frame; `None` if the frame is too long for the format.
 pub(crate) fn header(frame: &[u8]) -> Option<[u8; HEADER_BYTES]> {
@@ -255,5 +255,57 @@ mod tests {
         assert_eq!(decoder.decode(&mut input.freeze()), Ok(None));
         assert!(decoder.partial.capacity() + decoder.shared.capacity() < 1024);
         assert_eq!(decoder.finish(), Err(FrameViolation::Truncated));
+    }
+
+    /// Decodes any bytes like a lane that gets them in pieces of this size. Returns the frames,
+    /// and whether the rest was refused.
+    fn decode_any(bytes: &[u8], piece_bytes: usize, frame_bytes_max: usize) -> (Vec<Bytes>, bool) {
+        let mut decoder = Decoder::new(frame_bytes_max);
+        let mut frames = Vec::new();
+        for piece in bytes.chunks(piece_bytes) {
+            let mut piece = Bytes::copy_from_slice(piece);
+            loop {
+                match decoder.decode(&mut piece) {
+                    Ok(Some(frame)) => frames.push(frame),
+                    Ok(None) => break,
+                    Err(_) => return (frames, true),
+                }
+            }
+        }
+        let sent_bytes =
+            |frame: &Bytes| SHORT_HEADER_BYTES + frame.len().saturating_sub(REPEATED_BYTES_MAX);
+        let sent_bytes_min: usize = frames.iter().map(sent_bytes).sum();
+        assert!(sent_bytes_min <= bytes.len(), "the output is longer than the input explains");
+        (frames, false)
+    }
+
+    #[test]
+    fn any_bytes_on_a_lane_are_decoded_or_refused() {
+        let mut random = 2_463_534_242_u32;
+        let mut decoded = 0;
+        let mut refused = 0;
+        for round in 0..20_000 {
+            let bytes: Vec<u8> = (0..64)
+                .map(|_| {
+                    random ^= random << 13;
+                    random ^= random >> 17;
+                    random ^= random << 5;
+                    // Prefer small numbers, so that lengths are often within the limit.
+                    match random % 16 {
+                        0..8 => 0,
+                        // The first byte of a short header.
+                        8 => 0x90 + (random >> 8) as u8 % 16,
+                        _ => (random >> 8) as u8 % 16,
+                    }
+                })
+                .collect();
+            let (frames, is_refused) = decode_any(&bytes, bytes.len(), 1024);
+            assert!(frames.iter().all(|frame| frame.len() <= 1024), "{bytes:?}");
+            decoded += frames.len();
+            refused += usize::from(is_refused);
+            let in_pieces = decode_any(&bytes, 1 + round % 16, 1024);
+            assert_eq!(in_pieces, (frames, is_refused), "{bytes:?}");
+        }
+        assert!(decoded > 1_000 && refused > 1_000, "{decoded} frames, {refused} refusals");
     }
 }

@@ -97,14 +97,6 @@ impl Folder {
         Ok(folder)
     }
 
-    /// The folder of `n1` on a volume where no process sees the locks of another.
-    #[cfg(test)]
-    pub(super) fn without_shared_locks(dir: &Path, abandoned_after: Duration) -> io::Result<Self> {
-        let mut folder = Self::unlocked(dir, "n1".parse().expect("it is a name"));
-        folder.volume = Volume { try_lock: |_| Ok(()), is_local: |_| false, abandoned_after };
-        folder.lock().map(|()| folder)
-    }
-
     /// For a node that may have any name: the free folder that was written last. Blocks.
     pub(crate) fn latest_free(dir: &Path) -> Option<Self> {
         let candidate = |entry: fs::DirEntry| {
@@ -388,6 +380,18 @@ fn create_private_dir(path: &Path, sync: impl FnMut(&Path) -> io::Result<()>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Folder {
+        /// The folder of `n1` on a volume where no process sees the locks of another.
+        pub(crate) fn without_shared_locks(
+            dir: &Path,
+            abandoned_after: Duration,
+        ) -> io::Result<Self> {
+            let mut folder = Self::unlocked(dir, "n1".parse().expect("it is a name"));
+            folder.volume = Volume { try_lock: |_| Ok(()), is_local: |_| false, abandoned_after };
+            folder.lock().map(|()| folder)
+        }
+    }
 
     #[test]
     fn the_parent_of_each_new_folder_is_synced() {

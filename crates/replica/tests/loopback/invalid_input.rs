@@ -78,8 +78,8 @@ impl Impostor {
                 let message = Message::Fetched { request, synced: false, delta: None };
                 let (from, to) = (self.hello.incarnation, envelope.from);
                 let answer = Frame::Envelope(Envelope { from, to, message, ..envelope });
-                let bytes = answer.encode().into();
-                self.endpoint.try_send(&self.victim, Lane::Live, bytes).unwrap();
+                let bytes = answer.encode();
+                self.endpoint.try_send(&self.victim, Lane::Live, &bytes).unwrap();
             }
         }
         panic!("no more events");
@@ -88,7 +88,7 @@ impl Impostor {
     /// Sends a frame on a lane, and waits until the victim closes the connection.
     async fn send_frame(&mut self, lane: Lane, frame: Vec<u8>) {
         self.wait_for(|event| matches!(event, Event::Up { .. })).await;
-        self.endpoint.try_send(&self.victim, lane, frame.into()).unwrap();
+        self.endpoint.try_send(&self.victim, lane, &frame).unwrap();
         self.wait_for(|event| {
             matches!(event, Event::Down { reason: DownReason::PeerClosed(_), .. })
         })

@@ -282,6 +282,6 @@ pub(super) fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
         caught_up: BTreeSet::new(),
     };
     let raft_id = if leads { group.founder } else { RaftId(2) };
-    let status = VoterStatus { raft_id, raft: Some(raft), problem: None, is_replaced: false };
+    let status = VoterStatus { raft_id, raft: Some(raft), problem: None };
     LocalVoter { group, status, version: None }
 }

@@ -158,7 +158,8 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     harness.start(&other).await;
     let cluster_snapshot = harness.voter(&leader).cluster_snapshot().unwrap();
     harness.voter(&informed).observe(&cluster_snapshot);
-    until("it knows that it was replaced", || harness.voter(&informed).status().is_replaced).await;
+    let is_replaced = |voter: &crate::Voter| voter.shared.decision.lock().suspend_elections;
+    until("it knows that it was replaced", || is_replaced(&harness.voter(&informed))).await;
     let term =
         |harness: &TestCluster, name: &str| harness.voter(name).status().raft.map_or(0, |r| r.term);
     let initial_term = term(&harness, &other);
@@ -167,7 +168,7 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     until("the other one starts more elections", || term(&harness, &other) > initial_term + 4)
         .await;
     assert_eq!(term(&harness, &informed), before);
-    assert!(!harness.voter(&other).status().is_replaced);
+    assert!(!is_replaced(&harness.voter(&other)));
     // It becomes a voter again when another voter is gone.
     harness.heal();
     harness.stop(&other).await;
@@ -175,8 +176,8 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     harness.stop(&gone.unwrap()).await;
     harness.settle_voters().await;
     until("the replaced voter votes again", || {
-        let status = harness.voter(&informed).status();
-        !status.is_replaced && status.raft.is_some_and(|raft| raft.voters.len() == 3)
+        let voter = harness.voter(&informed);
+        !is_replaced(&voter) && voter.status().raft.is_some_and(|raft| raft.voters.len() == 3)
     })
     .await;
 }

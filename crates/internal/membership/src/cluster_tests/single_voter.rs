@@ -126,7 +126,7 @@ async fn the_entries_of_a_former_leader_are_rejected_without_a_warning() {
         });
         let rejection = rejection_of(&voter, header, request).await;
         assert_eq!(rejection, Some(RequestRejection::UnknownVoter));
-        assert_eq!(voter.has_noted_a_denial(), warns, "term {term}");
+        assert_eq!(!voter.shared.denials.lock().is_empty(), warns, "term {term}");
     }
 }
 

@@ -71,11 +71,6 @@ struct RepeatedDenial {
 }
 
 impl DenialLog {
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Returns true if this denial should be logged: once it has been repeated for `grace`, without
     /// a pause of half that time.
     pub(crate) fn note(
@@ -113,6 +108,12 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{begin_command, join_command};
+
+    impl DenialLog {
+        pub(crate) fn is_empty(&self) -> bool {
+            self.0.is_empty()
+        }
+    }
 
     /// Members a and b with incarnations 2 and 3.
     fn view() -> View {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use membership_machine::voters::VoterChange;
 use membership_machine::{
     ClusterSnapshot, ProposeError, RaftGroup, RaftId, RaftStatus, SnapshotVersion, VoterStatus,
+    millis,
 };
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
@@ -59,6 +60,7 @@ pub enum ChangeVotersError {
 /// A running voter. It stops with [`Self::stop`] or when it is dropped.
 pub struct Voter {
     pub(crate) shared: Arc<VoterShared>,
+    /// The supervisor also shuts Raft down cleanly when this is dropped.
     stop: watch::Sender<bool>,
     /// Taken by `stop`.
     supervisor: Mutex<Option<JoinHandle<()>>>,
@@ -153,7 +155,6 @@ impl Voter {
             raft_id: self.shared.raft_id,
             raft,
             problem: self.shared.fatal_error().map(|error| error.to_smolstr()),
-            is_replaced: self.shared.has_stepped_down(),
         }
     }
 
@@ -257,7 +258,7 @@ pub(crate) async fn forward_proposal(
     deadline: Instant,
 ) -> ProposalResult {
     let time_limit = deadline.saturating_duration_since(Instant::now());
-    let wait_ms = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
+    let wait_ms = millis(time_limit);
     let request = RaftRequest::Propose { command: command.clone(), wait_ms };
     match voter_client.send(&request, time_limit).await {
         Ok(RaftResponse::Proposed(proposed)) => proposed,
@@ -275,13 +276,6 @@ pub(crate) fn result_of(proposed: ProposalResult) -> Result<u64, ProposeError> {
         ProposalResult::NotLeader => Err(ProposeError::NoLeader),
         ProposalResult::Unknown => Err(ProposeError::Unknown),
         ProposalResult::Denied(why) => Err(ProposeError::Denied(why)),
-    }
-}
-
-impl Drop for Voter {
-    fn drop(&mut self) {
-        // The supervisor shuts Raft down cleanly.
-        let _ = self.stop.send(true);
     }
 }
 

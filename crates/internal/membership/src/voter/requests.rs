@@ -128,11 +128,6 @@ impl Voter {
         Err(rejection)
     }
 
-    #[cfg(test)]
-    pub(crate) fn has_noted_a_denial(&self) -> bool {
-        !self.shared.denials.lock().is_empty()
-    }
-
     /// Logs a denial that lasts longer than `grace`, rate limited.
     fn log_denied(&self, sender: &RequestSender, reason: &'static str, grace: Duration) {
         if self.shared.denials.lock().note(&sender.name, reason, grace, Instant::now()) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership_machine::{ClusterSnapshot, RaftGroup, RaftId, RaftNode};
+use membership_machine::{ClusterSnapshot, RaftGroup, RaftId, RaftNode, millis};
 use openraft::error::Fatal;
 use openraft::{Config, ConfigError, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
@@ -60,7 +60,7 @@ pub(crate) struct VoterShared {
     pub(crate) views: watch::Sender<Arc<View>>,
     pub(crate) settings: RaftSettings,
     /// The latest decision of the watchdog.
-    decision: Mutex<WatchdogDecision>,
+    pub(crate) decision: Mutex<WatchdogDecision>,
     /// The latest voters from a cluster snapshot.
     announced: Mutex<Option<AnnouncedVoters>>,
     /// Recently denied requests.
@@ -117,10 +117,6 @@ impl VoterShared {
 
     pub(crate) fn has_lost_quorum(&self) -> bool {
         self.decision.lock().lost_quorum
-    }
-
-    pub(crate) fn has_stepped_down(&self) -> bool {
-        self.decision.lock().suspend_elections
     }
 
     /// Keeps the latest voters, no matter which node sent them.
@@ -196,21 +192,13 @@ impl RaftActivity {
     /// Time since the last update.
     fn quiet_for(&mut self, raft: &Raft) -> Duration {
         let now = Instant::now();
-        let metrics = raft.metrics();
-        let (last, at) = self.0.get_or_insert_with(|| (metrics.clone(), now));
-        if !last.same_channel(&metrics) {
-            *last = metrics;
-            *at = now;
-        } else if last.has_changed().unwrap_or(false) {
+        let (last, at) = self.0.get_or_insert_with(|| (raft.metrics(), now));
+        if last.has_changed().unwrap_or(false) {
             last.mark_unchanged();
             *at = now;
         }
         now.duration_since(*at)
     }
-}
-
-fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {

@@ -99,6 +99,10 @@ pub(super) fn evaluate(
 mod tests {
     use super::*;
 
+    const fn exact(ahead_ms: i64) -> Offset {
+        Offset { ahead_ms, error_ms: 0 }
+    }
+
     /// The results of all processes, which started in the order of `clocks`.
     fn clock_states(clocks: &[i64]) -> Vec<ClockState> {
         let incarnations = (1..).map(Incarnation);
@@ -106,7 +110,7 @@ mod tests {
         let state_of = |(own, own_clock): &(Incarnation, i64)| {
             let others = all.iter().filter(|(incarnation, _)| incarnation != own);
             let offsets =
-                others.map(|(incarnation, clock)| (*incarnation, Offset::exact(clock - own_clock)));
+                others.map(|(incarnation, clock)| (*incarnation, exact(clock - own_clock)));
             evaluate(*own, offsets, ClockState::Unknown)
         };
         all.iter().map(state_of).collect()
@@ -146,8 +150,7 @@ mod tests {
         let mut state = ClockState::Unknown;
         let mut states = Vec::new();
         for ahead_ms in [190, 201, 195, 205, 151, 210, 150, 190, 200] {
-            let peers =
-                [2, 3].map(|incarnation| (Incarnation(incarnation), Offset::exact(ahead_ms)));
+            let peers = [2, 3].map(|incarnation| (Incarnation(incarnation), exact(ahead_ms)));
             state = evaluate(Incarnation(1), peers.into_iter(), state);
             states.push(state == ClockState::Right);
         }

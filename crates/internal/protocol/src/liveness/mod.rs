@@ -299,13 +299,6 @@ impl Liveness {
         }
     }
 
-    /// True while a message from that process is expected and it is not suspected.
-    #[must_use]
-    pub fn is_waiting_for(&self, incarnation: Incarnation) -> bool {
-        let waits = |peer: &Peer| peer.expected.is_some() && peer.suspected.is_none();
-        self.peers.values().any(|peer| peer.incarnation == incarnation && waits(peer))
-    }
-
     /// Sends heartbeats and suspects silent peers. Call it every [`TICK_MS`] milliseconds, or at
     /// the end of an [idle period](Self::begin_idle).
     pub fn handle_tick(&mut self, now: Time) {

@@ -12,7 +12,7 @@ pub(super) struct Offset {
     /// In milliseconds.
     pub(super) ahead_ms: i64,
     /// Maximum error of the measurement, in milliseconds: half the round trip.
-    error_ms: u64,
+    pub(super) error_ms: u64,
 }
 
 impl Offset {
@@ -21,11 +21,6 @@ impl Offset {
     pub(super) fn proven_ms(self) -> i64 {
         let proven = self.ahead_ms.unsigned_abs().saturating_sub(self.error_ms);
         i64::try_from(proven).unwrap_or(i64::MAX) * self.ahead_ms.signum()
-    }
-
-    #[cfg(test)]
-    pub(super) const fn exact(ahead_ms: i64) -> Self {
-        Self { ahead_ms, error_ms: 0 }
     }
 }
 

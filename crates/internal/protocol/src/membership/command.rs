@@ -84,50 +84,38 @@ pub enum MembershipCommand {
 }
 
 /// Why a command changed nothing. Like changes, errors are the same on every node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
     /// The cluster already exists, or does not exist yet.
+    #[error("the cluster already exists, or does not exist yet")]
     WrongPhase,
     /// The index or the generation is not greater than the last one.
+    #[error("a later change has already been made")]
     Stale,
     /// No member has this incarnation.
+    #[error("it is not a member")]
     NotAMember,
     /// The cluster already has [`Incarnation::MEMBERS_MAX`] members.
+    #[error("a cluster has at most {} members", Incarnation::MEMBERS_MAX)]
     ClusterFull,
     /// These slots would lose their last authoritative owner (rule V8).
+    #[error("{} slots would lose the last member that holds them", .0.len())]
     WouldLoseData(Vec<Slot>),
     /// The command has been applied before, or names a layout that is not being synced.
+    #[error("there is nothing to change")]
     NoChange,
     /// The members use this wire version, which the joining process does not support.
+    #[error(
+        "the cluster speaks wire version {0} since it was upgraded; start a release \
+         that speaks it"
+    )]
     VersionTooOld(u8),
     /// These members do not support the wire version.
+    #[error("{} cannot use this wire version: upgrade first", joined(.0))]
     VersionUnsupported(Vec<MemberName>),
 }
 
-impl std::fmt::Display for CommandError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::WrongPhase => f.write_str("the cluster already exists, or does not exist yet"),
-            Self::Stale => f.write_str("a later change has already been made"),
-            Self::NotAMember => f.write_str("it is not a member"),
-            Self::ClusterFull => {
-                write!(f, "a cluster has at most {} members", Incarnation::MEMBERS_MAX)
-            }
-            Self::WouldLoseData(slots) => {
-                write!(f, "{} slots would lose the last member that holds them", slots.len())
-            }
-            Self::NoChange => f.write_str("there is nothing to change"),
-            Self::VersionTooOld(version) => write!(
-                f,
-                "the cluster speaks wire version {version} since it was upgraded; start a release \
-                 that speaks it"
-            ),
-            Self::VersionUnsupported(members) => {
-                let names: Vec<&str> = members.iter().map(|name| name.0.as_str()).collect();
-                write!(f, "{} cannot use this wire version: upgrade first", names.join(", "))
-            }
-        }
-    }
+fn joined(members: &[MemberName]) -> String {
+    let names: Vec<&str> = members.iter().map(|name| name.0.as_str()).collect();
+    names.join(", ")
 }
-
-impl std::error::Error for CommandError {}

@@ -10,12 +10,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::membership::{Copies, Layout, Member, View};
 
 impl Layout {
-    /// The configured number of copies when this layout began.
-    #[must_use]
-    pub const fn wanted(&self) -> Copies {
-        self.copies
-    }
-
     /// How many members own each slot.
     #[must_use]
     pub fn owners_per_slot(&self) -> usize {

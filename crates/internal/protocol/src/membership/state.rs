@@ -55,7 +55,7 @@ impl MembershipState {
     /// next.
     #[must_use]
     pub fn of_view(view: View, slots: u16) -> Self {
-        let wanted = view.layouts.last().map_or(Copies::All, Layout::wanted);
+        let wanted = view.layouts.last().map_or(Copies::All, |layout| layout.copies);
         Self { view, wanted, synced: BTreeSet::new(), slots }
     }
 

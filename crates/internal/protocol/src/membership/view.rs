@@ -12,7 +12,7 @@ use crate::wire_version::WIRE_VERSION;
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
 /// [`Incarnation`], not by name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberName(pub SmolStr);
 
 impl fmt::Debug for MemberName {
@@ -102,7 +102,7 @@ impl Member {
 pub struct Layout {
     /// Epoch of the view that began it.
     pub epoch: u64,
-    /// Number of copies of each session.
+    /// The configured number of copies of each session when this layout began.
     pub copies: Copies,
     /// The members, sorted by name.
     pub members: Vec<Member>,

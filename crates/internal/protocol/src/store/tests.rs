@@ -216,7 +216,11 @@ proptest! {
         let mut model: BTreeMap<SessionKey, SessionState> = BTreeMap::new();
         for (number, state) in states {
             let key = key(number as u16, number);
-            store.apply(state.to_delta(key), NOW.plus(10));
+            let delta = match &state {
+                SessionState::Alive(session) => session.extract(key, &VersionVector::new()),
+                SessionState::Ended(end) => Delta { key, body: DeltaBody::End(*end) },
+            };
+            store.apply(delta, NOW.plus(10));
             let joined = match model.remove(&key) {
                 Some(held) => held.join(state),
                 None => state,

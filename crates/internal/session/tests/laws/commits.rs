@@ -120,7 +120,8 @@ impl Node {
     }
 
     fn holds(&self, element: &str) -> bool {
-        matches!(self.content("set"), AttributeValue::Set(set) if set.contains(&element.into()))
+        let AttributeValue::Set(set) = self.content("set") else { return false };
+        set.iter().any(|held| held.bytes() == element.as_bytes())
     }
 
     fn count(&self) -> i64 {

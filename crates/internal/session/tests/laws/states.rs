@@ -88,7 +88,7 @@ proptest! {
     fn a_whole_delta_is_the_session(ours in steps(), number: usize) {
         let history = History::of(&ours);
         let session = history.state(number);
-        let delta = alive(session).to_delta(crate::history::KEY);
+        let delta = session.extract(crate::history::KEY, &session::VersionVector::new());
         let change = crate::history::change_of(delta);
         prop_assert!(change.is_well_formed());
         prop_assert_eq!(change.into_session(), Some(session.clone()));

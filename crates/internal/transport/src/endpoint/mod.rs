@@ -218,21 +218,7 @@ impl Endpoint {
     /// # Errors
     /// [`SendError`]: the frame was not accepted. Even an accepted frame may be lost if the link
     /// ends.
-    #[expect(clippy::needless_pass_by_value, reason = "the signature of release 0.1.0")]
-    pub fn try_send(&self, peer: &NodeName, lane: Lane, frame: Bytes) -> Result<(), SendError> {
-        self.try_send_slice(peer, lane, &frame)
-    }
-
-    /// The same for a frame in the caller's buffer. The queue copies it in either case.
-    ///
-    /// # Errors
-    /// As for [`try_send`](Self::try_send).
-    pub fn try_send_slice(
-        &self,
-        peer: &NodeName,
-        lane: Lane,
-        frame: &[u8],
-    ) -> Result<(), SendError> {
+    pub fn try_send(&self, peer: &NodeName, lane: Lane, frame: &[u8]) -> Result<(), SendError> {
         if self.is_too_large(frame) {
             return Err(SendError::TooLarge);
         }

@@ -1,15 +1,12 @@
-//! Clients and servers that break the rules on purpose: with any certificate or none, and any bytes
+//! Clients that break the rules on purpose: with any certificate or none, and any bytes
 //! on a lane. For tests only (feature `hostile-testing`).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{
-    ClientConfig, Connection, Incoming, ReadError, ReadToEndError, RecvStream, SendStream,
-    ServerConfig, VarInt,
-};
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{ClientConfig, Connection, RecvStream, SendStream};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::version::TLS13;
 use rustls::{DigitallySignedStruct, SignatureScheme};
@@ -20,11 +17,10 @@ use tokio::sync::mpsc;
 
 use crate::error::AttemptError;
 use crate::event::Close;
-use crate::frame::{Decoder, HEADER_BYTES, REPEATED_BYTES_MAX, SHORT_HEADER_BYTES};
-use crate::limits::{Limits, OPERATOR_ANSWER_BYTES_MAX, READ_CHUNK_BYTES};
+use crate::frame::Decoder;
+use crate::limits::{Limits, READ_CHUNK_BYTES};
 use crate::link::lane::{self, Lane};
 use crate::link::stream_header::{self, StreamHeader};
-use crate::operators::exchange::RequestRejection;
 use crate::random;
 use crate::tls::Purpose;
 use crate::tls::credentials::provider;
@@ -37,7 +33,7 @@ pub use half_open::HalfOpen;
 /// Received frames that may wait to be taken.
 const RECEIVED_FRAMES_MAX: usize = 64;
 
-/// An error of a hostile client or server.
+/// An error of a hostile client.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct HostileError(String);
@@ -51,7 +47,8 @@ fn failed(error: impl std::fmt::Display) -> HostileError {
 pub struct HostileConnection {
     /// Must live as long as the connection.
     _endpoint: quinn::Endpoint,
-    connection: Connection,
+    /// For streams of other kinds.
+    pub connection: Connection,
 }
 
 impl HostileConnection {
@@ -106,49 +103,11 @@ impl HostileConnection {
         stream.write_all(bytes).await.map_err(failed)?;
         Ok(HostileStream(stream))
     }
-
-    /// Returns the content of the next stream that the node opens.
-    ///
-    /// # Errors
-    /// The connection has ended.
-    pub async fn next_stream(&self) -> Result<Vec<u8>, HostileError> {
-        let mut stream = self.connection.accept_uni().await.map_err(failed)?;
-        stream.read_to_end(OPERATOR_ANSWER_BYTES_MAX).await.map_err(failed)
-    }
-
-    /// Opens a stream like an operator's request, once the node allows it, and sends any bytes.
-    ///
-    /// # Errors
-    /// The connection has ended.
-    pub async fn ask(&self, bytes: &[u8]) -> Result<HostileRequest, HostileError> {
-        let (mut send, receive) = self.connection.open_bi().await.map_err(failed)?;
-        send.write_all(bytes).await.map_err(failed)?;
-        Ok(HostileRequest { stream: HostileStream(send), answer: receive })
-    }
-}
-
-/// A request stream with arbitrary content.
-#[derive(Debug)]
-pub struct HostileRequest {
-    /// The stream to the node.
-    pub stream: HostileStream,
-    answer: RecvStream,
-}
-
-impl HostileRequest {
-    /// Reads the response until the stream ends, or returns the reason for its absence.
-    pub async fn outcome(&mut self) -> Result<Vec<u8>, Option<RequestRejection>> {
-        let bytes_max = OPERATOR_ANSWER_BYTES_MAX + HEADER_BYTES;
-        self.answer.read_to_end(bytes_max).await.map_err(|error| match error {
-            ReadToEndError::Read(ReadError::Reset(code)) => RequestRejection::of(code),
-            ReadToEndError::Read(_) | ReadToEndError::TooLong => None,
-        })
-    }
 }
 
 /// A stream to a node.
 #[derive(Debug)]
-pub struct HostileStream(SendStream);
+pub struct HostileStream(pub SendStream);
 
 impl HostileStream {
     /// Sends any bytes.
@@ -243,123 +202,8 @@ async fn read(
     None
 }
 
-/// A server with any certificate that accepts every connection. Dropping it stops it.
-#[derive(Debug)]
-pub struct HostileServer(quinn::Endpoint);
-
-/// The messages of a [`HostileServer`].
-#[derive(Debug, Clone)]
-struct ServerMessages {
-    /// Sent first, on a stream of its own.
-    welcome: Bytes,
-    /// The response to every request.
-    answer: Bytes,
-}
-
-impl HostileServer {
-    /// Listens on loopback and sends nothing. Call it within a tokio runtime.
-    ///
-    /// # Errors
-    /// The certificate or the key is invalid.
-    pub fn start(credentials: &CertAndKey) -> Result<Self, HostileError> {
-        Self::listen(credentials, None)
-    }
-
-    /// Like [`start`](Self::start), but sends any bytes as a welcome to operators and as answers.
-    ///
-    /// # Errors
-    /// The certificate or the key is invalid.
-    pub fn answering(
-        credentials: &CertAndKey,
-        welcome: Bytes,
-        answer: Bytes,
-    ) -> Result<Self, HostileError> {
-        Self::listen(credentials, Some(ServerMessages { welcome, answer }))
-    }
-
-    fn listen(
-        credentials: &CertAndKey,
-        messages: Option<ServerMessages>,
-    ) -> Result<Self, HostileError> {
-        let (chain, key) = parse(credentials)?;
-        let mut tls = rustls::ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&TLS13])
-            .map_err(failed)?
-            .with_no_client_auth()
-            .with_single_cert(chain, key)
-            .map_err(failed)?;
-        tls.alpn_protocols = Purpose::ALL.map(|purpose| purpose.alpn().to_vec()).to_vec();
-        let tls = QuicServerConfig::try_from(tls).map_err(failed)?;
-        let config = ServerConfig::with_crypto(Arc::new(tls));
-        let endpoint = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into());
-        let endpoint = endpoint.map_err(failed)?;
-        let accepting = endpoint.clone();
-        tokio::spawn(async move {
-            while let Some(incoming) = accepting.accept().await {
-                tokio::spawn(serve_connection(incoming, messages.clone()));
-            }
-        });
-        Ok(Self(endpoint))
-    }
-
-    /// The local address.
-    ///
-    /// # Errors
-    /// The system does not report it.
-    pub fn local_addr(&self) -> Result<SocketAddr, HostileError> {
-        self.0.local_addr().map_err(failed)
-    }
-}
-
-impl Drop for HostileServer {
-    fn drop(&mut self) {
-        self.0.close(Close::Abandoned.code(), b"");
-    }
-}
-
-/// Sends the configured messages, and holds the connection until the other side closes it.
-async fn serve_connection(
-    incoming: Incoming,
-    messages: Option<ServerMessages>,
-) -> Result<(), AttemptError> {
-    let connection = incoming.await?;
-    if let Some(ServerMessages { welcome, answer }) = messages {
-        connection.set_max_concurrent_bi_streams(VarInt::from_u32(8));
-        let mut stream = connection.open_uni().await?;
-        stream.write_all(&welcome).await?;
-        loop {
-            let (mut send, _) = connection.accept_bi().await?;
-            send.write_all(&answer).await?;
-        }
-    }
-    connection.closed().await;
-    Ok(())
-}
-
 async fn answer(connection: &HostileConnection) -> Result<RecvStream, AttemptError> {
     StreamHeader::receive(&connection.connection).await.map(|(_, stream, _)| stream)
-}
-
-/// Decodes any bytes like a lane that gets them in pieces of this size. Returns the frames, and
-/// whether the rest was refused.
-pub fn decode_any(bytes: &[u8], piece_bytes: usize, frame_bytes_max: usize) -> (Vec<Bytes>, bool) {
-    let mut decoder = Decoder::new(frame_bytes_max);
-    let mut frames = Vec::new();
-    for piece in bytes.chunks(piece_bytes) {
-        let mut piece = Bytes::copy_from_slice(piece);
-        loop {
-            match decoder.decode(&mut piece) {
-                Ok(Some(frame)) => frames.push(frame),
-                Ok(None) => break,
-                Err(_) => return (frames, true),
-            }
-        }
-    }
-    let sent_bytes =
-        |frame: &Bytes| SHORT_HEADER_BYTES + frame.len().saturating_sub(REPEATED_BYTES_MAX);
-    let sent_bytes_min: usize = frames.iter().map(sent_bytes).sum();
-    assert!(sent_bytes_min <= bytes.len(), "the output is longer than the input explains");
-    (frames, false)
 }
 
 /// The first bytes on the control stream of a valid link.
@@ -383,21 +227,14 @@ fn client_config(
     let mut tls = match credentials {
         None => builder.with_no_client_auth(),
         Some(files) => {
-            let (chain, key) = parse(files)?;
+            let chain = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes());
+            let chain = chain.collect::<Result<_, _>>().map_err(failed)?;
+            let key = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes()).map_err(failed)?;
             builder.with_client_auth_cert(chain, key).map_err(failed)?
         }
     };
     tls.alpn_protocols = vec![protocol.to_vec()];
     Ok(ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(failed)?)))
-}
-
-type Parsed = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-fn parse(files: &CertAndKey) -> Result<Parsed, HostileError> {
-    let chain = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes());
-    let chain = chain.collect::<Result<_, _>>().map_err(failed)?;
-    let key = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes()).map_err(failed)?;
-    Ok((chain, key))
 }
 
 /// Accepts any server certificate.

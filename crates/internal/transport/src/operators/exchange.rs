@@ -66,7 +66,8 @@ impl RequestRejection {
         VarInt::from_u32(1 + self as u32)
     }
 
-    pub(crate) fn of(code: VarInt) -> Option<Self> {
+    /// The rejection with this error code on the wire.
+    pub fn of(code: VarInt) -> Option<Self> {
         Self::ALL.into_iter().find(|why| why.code() == code)
     }
 }

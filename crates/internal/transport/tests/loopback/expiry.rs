@@ -57,7 +57,7 @@ async fn reloading_certificates_loses_no_frames() {
         replace(&cluster.path("n1.key"), &issued.key_pem);
         replace(&cluster.path("n1.pem"), &issued.cert_pem);
         while a.counters().reloads == before {
-            match a.endpoint.try_send(&b.name, Lane::Live, sent.to_be_bytes().to_vec().into()) {
+            match a.endpoint.try_send(&b.name, Lane::Live, &sent.to_be_bytes()) {
                 Ok(()) => sent += 1,
                 Err(error) => assert_eq!(error, SendError::Full),
             }

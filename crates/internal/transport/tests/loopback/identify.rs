@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use transport::hostile::HostileServer;
 use transport::issue::{CertAndKey, Validity};
 use transport::{IdentifyError, Identity, Refusal};
 
+use crate::support::server::HostileServer;
 use crate::support::{
     Cluster, Node, TIME_LIMIT, assert_frames_pass, node_name, past, short_connect_timeout,
     silent_socket,

@@ -114,7 +114,7 @@ async fn all_events_of_a_peer_come_to_one_reader() {
     for mut peer in peers {
         peer.endpoint.set_peers(vec![PeerAddress { name: own.clone(), address: address.clone() }]);
         peer.up().await;
-        peer.endpoint.try_send(&own, Lane::Live, Bytes::from_static(b"hi")).unwrap();
+        peer.endpoint.try_send(&own, Lane::Live, b"hi").unwrap();
         peer.endpoint.shutdown(TIME_LIMIT).await;
     }
     let is_over = || endpoint.status().iter().all(|peer| !peer.up);
@@ -142,7 +142,7 @@ async fn control_overtakes_flowing_bulk() {
     let receiver = tokio::spawn(async move {
         while let Some(event) = b.events.next().await {
             if let Event::Frame { lane: Lane::Control, frame, .. } = event {
-                b.endpoint.try_send(&echo_to, Lane::Control, frame).unwrap();
+                b.endpoint.try_send(&echo_to, Lane::Control, &frame).unwrap();
             }
         }
     });
@@ -158,7 +158,7 @@ async fn control_overtakes_flowing_bulk() {
     a.counted(full).await;
     let before = a.counters().lane(Lane::Bulk).bytes_out;
     for _ in 0..ROUNDS {
-        a.endpoint.try_send(&node_name("n2"), Lane::Control, "ping".into()).unwrap();
+        a.endpoint.try_send(&node_name("n2"), Lane::Control, b"ping").unwrap();
         assert_eq!(a.frame().await.0, Lane::Control);
     }
     let passed = a.counters().lane(Lane::Bulk).bytes_out - before;
@@ -180,9 +180,9 @@ async fn a_full_queue_returns_an_error_and_loses_no_accepted_frames() {
     let bound = limits.lane_queue_bytes_max + limits.lane_inbox_bytes_max + (1 << 20);
     assert!(accepted as usize * BULK.len() < bound, "{accepted} frames accepted");
     let large = Bytes::from(vec![0; limits.frame_bytes_max + 1]);
-    assert_eq!(a.endpoint.try_send(&b.name, Lane::Live, large), Err(SendError::TooLarge));
+    assert_eq!(a.endpoint.try_send(&b.name, Lane::Live, &large), Err(SendError::TooLarge));
     for _ in 0..accepted {
-        assert_eq!(b.frame().await, (Lane::Live, BULK));
+        assert_eq!(b.frame().await, (Lane::Live, Bytes::from_static(BULK)));
     }
 }
 
@@ -216,7 +216,7 @@ async fn a_graceful_stop_delivers_all_that_was_accepted() {
     stop.await.unwrap();
     assert_eq!(a.events.next().await, None);
     assert_eq!(a.counters().frames_lost, 0);
-    let refused = a.endpoint.try_send(&b.name, Lane::Live, "late".into());
+    let refused = a.endpoint.try_send(&b.name, Lane::Live, b"late");
     assert_eq!(refused, Err(SendError::NotConnected));
 }
 
@@ -286,7 +286,7 @@ async fn peers_come_and_go_with_the_list() {
     b.down().await;
     // `b` is now a stranger with a genuine certificate.
     a.counted(|counters| counters.refused(Refusal::UnknownName) > 0).await;
-    let refused = a.endpoint.try_send(&b.name, Lane::Live, "x".into());
+    let refused = a.endpoint.try_send(&b.name, Lane::Live, b"x");
     assert_eq!(refused, Err(SendError::NotConnected));
     a.knows(&[&b]);
     both_up(&mut a, &mut b).await;
@@ -350,7 +350,7 @@ async fn a_port_in_use_is_named_with_the_remedy() {
     assert!(error.contains(&address.to_string()) && error.contains("node.listen"), "{error}");
 }
 
-const BULK: Bytes = Bytes::from_static(&[5; 32 * 1024]);
+const BULK: &[u8] = &[5; 32 * 1024];
 
 /// Sends until the queue stays full. Returns the number of accepted frames.
 fn fill(from: &Node, to: &Node, lane: Lane) -> u64 {

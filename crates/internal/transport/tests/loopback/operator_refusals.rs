@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use transport::hostile::HostileServer;
 use transport::issue::{CertAndKey, Validity};
 use transport::{
     Limits, OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, Operator, OperatorError,
@@ -12,9 +11,10 @@ use transport::{
 };
 
 use crate::support::operator::{
-    OPERATORS_MAX, PROTOCOL, ann, assert_answered, assert_one_line, connect, connect_error,
-    hostile, next, node, node_with,
+    HostileRequest, OPERATORS_MAX, PROTOCOL, ann, assert_answered, assert_one_line, connect,
+    connect_error, hostile, next, node, node_with,
 };
+use crate::support::server::HostileServer;
 use crate::support::{Cluster, LANES, TIME_LIMIT, limits, node_name, past, replace, silent_socket};
 
 /// The first message of a node to an accepted operator.
@@ -82,12 +82,12 @@ async fn hostile_bytes_are_refused() {
         (&too_long, RequestRejection::TooLong),
         (&[0xff; 2000], RequestRejection::TooLong),
     ] {
-        let mut request = connection.ask(bytes).await.unwrap();
+        let mut request = HostileRequest::open(&connection, bytes).await;
         request.stream.finish();
         assert_eq!(request.outcome().await, Err(Some(why)), "{bytes:?}");
     }
     // A request that arrives byte by byte is still valid.
-    let mut request = connection.ask(&[]).await.unwrap();
+    let mut request = HostileRequest::open(&connection, &[]).await;
     for byte in *b"\0\0\0\x02ok" {
         request.stream.send(&[byte]).await.unwrap();
     }

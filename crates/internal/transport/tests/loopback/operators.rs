@@ -10,8 +10,8 @@ use transport::{
 };
 
 use crate::support::operator::{
-    OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_answered, assert_one_line, connect, connected,
-    hostile, next, node, node_with, why,
+    HostileRequest, OPERATORS_MAX, REQUESTS_MAX, ann, ask, assert_answered, assert_one_line,
+    connect, connected, hostile, next, node, node_with, why,
 };
 use crate::support::{Cluster, TIME_LIMIT, limits, until};
 
@@ -134,7 +134,7 @@ async fn a_request_that_is_not_answered_in_time_fails() {
     node.counted(|counters| counters.operator_requests_refused == 1).await;
     // A request that is never completed has the same deadline.
     let held = hostile(&cluster, &node).await;
-    let mut part = held.ask(&[0, 0, 0, 9, b'p']).await.unwrap();
+    let mut part = HostileRequest::open(&held, &[0, 0, 0, 9, b'p']).await;
     assert_eq!(part.outcome().await, Err(Some(RequestRejection::Late)));
 }
 
@@ -191,7 +191,7 @@ async fn an_operator_who_does_not_read_the_answer_is_not_waited_for() {
     let connection = hostile(&cluster, &node).await;
     // Exceeds the flow control window, so that the node cannot send all of it.
     let longest = Bytes::from(vec![9; OPERATOR_ANSWER_BYTES_MAX]);
-    let mut unread = connection.ask(b"\0\0\0\0").await.unwrap();
+    let mut unread = HostileRequest::open(&connection, b"\0\0\0\0").await;
     unread.stream.finish();
     next(&mut operators).await.answer(longest);
     node.counted(|counters| counters.operator_requests_refused == 1).await;

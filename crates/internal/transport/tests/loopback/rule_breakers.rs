@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use transport::hostile::{HostileConnection, HostileLink, decode_any, stream_header};
+use transport::hostile::{HostileConnection, HostileLink, stream_header};
 use transport::issue::CertAndKey;
 use transport::{Counters, DownReason, EndpointConfig, FrameViolation, Lane, Limits, Refusal};
 
@@ -181,34 +181,4 @@ async fn half_open_handshakes_keep_no_member_out() {
     node.cannot_reach(&member.name);
     member.knows(&[&node]);
     both_up(&mut member, &mut node).await;
-}
-
-#[test]
-fn any_bytes_on_a_lane_are_decoded_or_refused() {
-    let mut random = 2_463_534_242_u32;
-    let mut decoded = 0;
-    let mut refused = 0;
-    for round in 0..20_000 {
-        let bytes: Vec<u8> = (0..64)
-            .map(|_| {
-                random ^= random << 13;
-                random ^= random >> 17;
-                random ^= random << 5;
-                // Prefer small numbers, so that lengths are often within the limit.
-                match random % 16 {
-                    0..8 => 0,
-                    // The first byte of a short header.
-                    8 => 0x90 + (random >> 8) as u8 % 16,
-                    _ => (random >> 8) as u8 % 16,
-                }
-            })
-            .collect();
-        let (frames, is_refused) = decode_any(&bytes, bytes.len(), 1024);
-        assert!(frames.iter().all(|frame| frame.len() <= 1024), "{bytes:?}");
-        decoded += frames.len();
-        refused += usize::from(is_refused);
-        let in_pieces = decode_any(&bytes, 1 + round % 16, 1024);
-        assert_eq!(in_pieces, (frames, is_refused), "{bytes:?}");
-    }
-    assert!(decoded > 1_000 && refused > 1_000, "{decoded} frames, {refused} refusals");
 }

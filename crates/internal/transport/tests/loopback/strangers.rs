@@ -131,7 +131,7 @@ async fn a_stranger_is_forgotten_once_its_last_event_is_taken() {
     assert_eq!(host.down().await, DownReason::PeerStopped);
     both_up(&mut host, &mut late).await;
     assert_eq!(status(&host).name, late.name);
-    let sent = host.endpoint.try_send(&name, Lane::Live, "x".into());
+    let sent = host.endpoint.try_send(&name, Lane::Live, b"x");
     assert_eq!(sent, Err(SendError::NotConnected));
 }
 

@@ -116,7 +116,7 @@ impl Driver {
             let sent = if parts::needs_parts(buffer) {
                 self.endpoint.try_send_all(peer, lane, &parts::split(buffer))
             } else {
-                self.endpoint.try_send_slice(peer, lane, buffer)
+                self.endpoint.try_send(peer, lane, buffer)
             };
             let bytes = buffer.len();
             buffer.clear();

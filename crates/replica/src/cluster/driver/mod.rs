@@ -29,8 +29,9 @@ mod unavailable;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+pub(crate) use membership_machine::millis;
 use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
@@ -337,8 +338,4 @@ impl Driver {
 /// The shard that holds the slot of `key`.
 fn shard_of(key: SessionKey) -> usize {
     usize::from(key.slot().number() / (Slot::COUNT / SHARDS))
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -169,7 +169,7 @@ impl Driver {
     fn send_profile(&self, peer: &MemberName, profile: &NodeProfile) -> bool {
         let Ok(peer) = peer.0.parse() else { return true };
         let bytes = Frame::Profile(Box::new(profile.clone())).encode();
-        self.endpoint.try_send_slice(&peer, transport::Lane::Control, &bytes).is_ok()
+        self.endpoint.try_send(&peer, transport::Lane::Control, &bytes).is_ok()
     }
 
     // Rule limit-needs-agreement (D15).

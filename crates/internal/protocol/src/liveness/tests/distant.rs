@@ -2,6 +2,12 @@
 
 use super::*;
 
+/// True while a message from that process is expected and it is not suspected.
+fn is_waiting_for(liveness: &Liveness, incarnation: Incarnation) -> bool {
+    let waits = |peer: &Peer| peer.expected.is_some() && peer.suspected.is_none();
+    liveness.peers.values().any(|peer| peer.incarnation == incarnation && waits(peer))
+}
+
 /// A process in a large cluster at 20 s: `b` is a neighbour, `d` is distant.
 fn in_a_large_cluster() -> Liveness {
     let mut liveness = Liveness::new(Incarnation(1));
@@ -143,7 +149,7 @@ fn a_peer_that_others_suspect_is_probed_at_once() {
     assert_eq!(events[0], (20_050, "probed"));
     assert_eq!(events.last(), Some(&(22_050, "suspected")));
     assert_eq!(events.len(), 6);
-    assert!(!liveness.is_waiting_for(Incarnation(4)), "the peer is already suspected");
+    assert!(!is_waiting_for(&liveness, Incarnation(4)), "the peer is already suspected");
 }
 
 /// Tests rule remove-confirmed-failures (D5): a healthy member that another one suspects for long
@@ -156,7 +162,7 @@ fn repeated_suspicion_does_not_probe_a_peer_more_often() {
         liveness.ask(&[Incarnation(4)].into(), Time(ms));
         let events = run(&mut liveness, ms..ms + 1);
         if events.iter().any(|(_, event)| *event == "probed") {
-            assert!(liveness.is_waiting_for(Incarnation(4)));
+            assert!(is_waiting_for(&liveness, Incarnation(4)));
             probed.push(ms);
             let answer = Heartbeat { sent: Time(ms), echo: Some((Time(ms), 0)) };
             liveness.handle_heartbeat(&"d".into(), answer, Time(ms));

@@ -3,6 +3,7 @@
 #![allow(unreachable_pub)]
 
 pub mod operator;
+pub mod server;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -235,7 +236,7 @@ impl Node {
     }
 
     pub fn send(&self, to: &Self, lane: Lane, frame: impl Into<Bytes>) {
-        self.endpoint.try_send(&to.name, lane, frame.into()).unwrap();
+        self.endpoint.try_send(&to.name, lane, &frame.into()).unwrap();
     }
 
     /// Waits until the counters match.

@@ -1,11 +1,13 @@
 //! Operators, and a node whose program answers them.
 
 use bytes::Bytes;
+use quinn::{ReadError, ReadToEndError, RecvStream};
 use tokio::time::timeout;
-use transport::hostile::HostileConnection;
+use transport::hostile::{HostileConnection, HostileStream};
 use transport::issue::Validity;
 use transport::{
-    Limits, Operator, OperatorError, OperatorIdentity, OperatorRequest, Operators, RequestRejection,
+    Limits, OPERATOR_ANSWER_BYTES_MAX, Operator, OperatorError, OperatorIdentity, OperatorRequest,
+    Operators, RequestRejection,
 };
 
 use super::{Cluster, Node, TIME_LIMIT, limits, node_name};
@@ -18,6 +20,9 @@ pub const OPERATORS_MAX: usize = 8;
 
 /// Maximum number of concurrent requests per connection.
 pub const REQUESTS_MAX: usize = 2;
+
+/// The length that precedes each request and answer.
+const HEADER_BYTES: usize = 4;
 
 pub fn ann(cluster: &Cluster) -> OperatorIdentity {
     let issued = cluster.ca.operator(&node_name("ann"), Validity::days(1)).unwrap();
@@ -108,4 +113,30 @@ pub fn why(outcome: Result<Bytes, OperatorError>) -> RequestRejection {
         panic!("{error}");
     };
     why
+}
+
+/// A request stream with arbitrary content.
+#[derive(Debug)]
+pub struct HostileRequest {
+    /// The stream to the node.
+    pub stream: HostileStream,
+    answer: RecvStream,
+}
+
+impl HostileRequest {
+    /// Opens a stream like an operator's request, once the node allows it, and sends any bytes.
+    pub async fn open(client: &HostileConnection, bytes: &[u8]) -> Self {
+        let (mut send, answer) = client.connection.open_bi().await.unwrap();
+        send.write_all(bytes).await.unwrap();
+        Self { stream: HostileStream(send), answer }
+    }
+
+    /// Reads the response until the stream ends, or returns the reason for its absence.
+    pub async fn outcome(&mut self) -> Result<Vec<u8>, Option<RequestRejection>> {
+        let bytes_max = OPERATOR_ANSWER_BYTES_MAX + HEADER_BYTES;
+        self.answer.read_to_end(bytes_max).await.map_err(|error| match error {
+            ReadToEndError::Read(ReadError::Reset(code)) => RequestRejection::of(code),
+            ReadToEndError::Read(_) | ReadToEndError::TooLong => None,
+        })
+    }
 }
