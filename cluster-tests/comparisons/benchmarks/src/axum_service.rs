@@ -53,11 +53,13 @@ pub(crate) async fn run(
     });
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     println!("ready http={}", listener.local_addr()?);
-    let memory = Router::new().route("/mem", get(::service::mem));
     if has_store {
         let replica = Replica::start(replica::Config::from_env()?).await?;
+        let memory =
+            Router::new().route("/mem", get(::service::mem_with_node)).with_state(replica.clone());
         return Ok(replica.serve(listener, memory.merge(with_store(&replica))).await?);
     }
+    let memory = Router::new().route("/mem", get(::service::mem));
     let app = match redis {
         Some(redis) => with_redis(redis, is_sliding).await?,
         None => without_sessions(),

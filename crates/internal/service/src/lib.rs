@@ -34,7 +34,7 @@ use tower::layer::layer_fn;
 use tower::util::MapResponseLayer;
 
 use crate::host::OnlyLoopback;
-pub use crate::memory::mem;
+pub use crate::memory::{mem, mem_with_node};
 
 /// Header with the name of the node that answered.
 const NODE: HeaderName = HeaderName::from_static("replica-node");

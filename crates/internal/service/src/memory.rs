@@ -33,7 +33,10 @@ pub async fn mem() -> Result<String, StatusCode> {
 }
 
 /// The same for a process whose node has workers of its own.
-pub(crate) async fn mem_with_node(State(replica): State<Replica>) -> Result<String, StatusCode> {
+///
+/// # Errors
+/// As for [`mem`].
+pub async fn mem_with_node(State(replica): State<Replica>) -> Result<String, StatusCode> {
     let (done, is_done) = oneshot::channel();
     replica.spawn(async {
         publish_statistics().await;
