@@ -29,7 +29,7 @@ final class Fields {
     static final String ATTRIBUTE = "attribute:";
 
     /**
-     * The name of an attribute follows. A guard has a serialised null, eight random bytes as its
+     * The name of an attribute follows. A guard has a serialised null, eight bytes as its
      * version, and what the last call has set: nothing after a removal. See {@link Precedence}.
      */
     static final String GUARD = "guard:";

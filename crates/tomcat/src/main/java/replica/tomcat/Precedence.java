@@ -3,7 +3,10 @@ package replica.tomcat;
 import static replica.tomcat.SessionRecord.SERIALISED_NULL;
 
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -25,7 +28,7 @@ final class Precedence {
 
     private static final int HEADER_BYTES = SERIALISED_NULL.length + Long.BYTES;
 
-    /** The version of each guard. */
+    /** The version of each guard. Versions grow by random steps, so those of parallel calls differ. */
     private final Map<String, Long> versions = new HashMap<>();
 
     /** The guards that overrule nothing so far. True stands for a removal. */
@@ -68,7 +71,8 @@ final class Precedence {
         String guard = Fields.GUARD + Fields.nameIn(field);
         if (field.startsWith(Fields.ATTRIBUTE) && (wasMutable || versions.containsKey(guard))) {
             byte[] value = values.getOrDefault(field, new byte[0]);
-            long version = ThreadLocalRandom.current().nextLong();
+            long latest = versions.isEmpty() ? 0 : Collections.max(versions.values());
+            long version = latest + ThreadLocalRandom.current().nextInt(1, Integer.MAX_VALUE);
             ByteBuffer bytes = ByteBuffer.allocate(HEADER_BYTES + value.length);
             values.put(guard, bytes.put(SERIALISED_NULL).putLong(version).put(value).array());
             versions.put(guard, version);
@@ -81,15 +85,14 @@ final class Precedence {
         return spare.keySet();
     }
 
-    /** Forgets the guards of removals if they are too many, and returns those to delete. */
-    Set<String> takeSurplus() {
-        Set<String> removals = new HashSet<>(spare.keySet());
+    /** Forgets the guards of the oldest removals if there are too many, and returns those to delete. */
+    List<String> takeSurplus() {
+        List<String> removals = new ArrayList<>(spare.keySet());
         removals.removeIf(guard -> !spare.get(guard));
-        if (removals.size() < REMOVALS_MAX) {
-            return Set.of();
-        }
-        spare.keySet().removeAll(removals);
-        versions.keySet().removeAll(removals);
-        return removals;
+        removals.sort(Comparator.comparing(versions::get));
+        List<String> oldest = removals.subList(0, Math.max(0, removals.size() - REMOVALS_MAX));
+        oldest.forEach(spare::remove);
+        oldest.forEach(versions::remove);
+        return oldest;
     }
 }

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
@@ -59,11 +60,27 @@ class PrecedenceTest {
 
     @Test
     void theGuardsOfRemovalsAreBounded() {
-        for (int name = 0; name < Precedence.REMOVALS_MAX; name++) {
-            assertEquals(Set.of(), writer.takeSurplus());
+        for (int name = 0; name <= Precedence.REMOVALS_MAX; name++) {
+            assertTrue(writer.takeSurplus().isEmpty());
             writer.guard(CART + name, true, node);
         }
-        assertEquals(node.keySet(), writer.takeSurplus());
-        assertEquals(Set.of(), writer.takeSurplus());
+        read();
+        for (Precedence tomcat : List.of(writer, reader)) {
+            assertEquals(List.of("guard:cart0"), tomcat.takeSurplus());
+            assertTrue(tomcat.takeSurplus().isEmpty());
+        }
+    }
+
+    @Test
+    void theLatestRemovalHoldsAfterAnyNumberOfOthers() {
+        for (int name = 0; name < 2 * Precedence.REMOVALS_MAX; name++) {
+            byte[] delayed = reader.markInPlace(CART, CHANGED);
+            writer.guard(CART + name, true, node);
+            node.remove(CART);
+            writer.guard(CART, true, node);
+            node.keySet().removeAll(writer.takeSurplus());
+            node.put(CART, delayed);
+            assertNull(read());
+        }
     }
 }
