@@ -83,7 +83,7 @@ final class DetachedEncoding {
     private void refuseSecondLock(Object part) {
         if (outer == null || !Thread.holdsLock(outer)) {
             outer = part;
-        } else if ((isAbandoned || !isUnused.getAsBoolean()) && mayLock(part)) {
+        } else if (mayLock(part) && (isAbandoned || !isUnused.getAsBoolean())) {
             throw new ConcurrentModificationException("a request may hold a lock inside the value");
         }
     }
@@ -92,6 +92,6 @@ final class DetachedEncoding {
         Class<?> type = part.getClass();
         return part instanceof Vector || part instanceof Hashtable || part instanceof StringBuffer
                 || type.getName().startsWith("java.util.Collections$Synchronized")
-                || (!type.getModule().isNamed() && ObjectState.writesItself(type));
+                || (!type.getModule().isNamed() && ObjectState.WRITES_ITSELF.get(type));
     }
 }

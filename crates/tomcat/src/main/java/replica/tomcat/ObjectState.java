@@ -7,12 +7,12 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.math.BigDecimal;
 import java.math.BigInteger;
-import java.nio.charset.StandardCharsets;
 import java.sql.Timestamp;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.time.LocalDateTime;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Date;
@@ -64,9 +64,25 @@ final class ObjectState {
         }
     };
 
-    /** The mutable objects, and the parts of each object at the same index. */
+    /** Whether the serialisation of a class runs code of that class. */
+    static final ClassValue<Boolean> WRITES_ITSELF = new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            for (Class<?> level = type; level != null; level = level.getSuperclass()) {
+                for (Method method : level.getDeclaredMethods()) {
+                    String name = method.getName();
+                    if (name.equals("writeObject") || name.equals("writeReplace")) {
+                        return true;
+                    }
+                }
+            }
+            return Externalizable.class.isAssignableFrom(type);
+        }
+    };
+
+    /** The mutable objects, and at the same index their parts, or the copy of a {@code byte[]}. */
     private final List<Object> objects = new ArrayList<>();
-    private final List<Object[]> parts = new ArrayList<>();
+    private final List<Object> parts = new ArrayList<>();
 
     private final AtomicInteger confirmations = new AtomicInteger();
 
@@ -83,7 +99,12 @@ final class ObjectState {
         seen.add(value);
         state.objects.add(value);
         for (int i = 0; i < state.objects.size(); i++) {
-            Object[] found = partsOf(state.objects.get(i));
+            Object object = state.objects.get(i);
+            if (object instanceof byte[]) {
+                state.parts.add(((byte[]) object).clone());
+                continue;
+            }
+            Object[] found = partsOf(object);
             if (found == null) {
                 return OPAQUE;
             }
@@ -100,7 +121,11 @@ final class ObjectState {
     /** False means that the value may have changed. */
     boolean isCurrent() {
         for (int i = 0; i < objects.size(); i++) {
-            if (!areSame(parts.get(i), partsOf(objects.get(i)))) {
+            Object object = objects.get(i);
+            boolean isSame = object instanceof byte[]
+                    ? Arrays.equals((byte[]) parts.get(i), (byte[]) object)
+                    : areSame((Object[]) parts.get(i), partsOf(object));
+            if (!isSame) {
                 return false;
             }
         }
@@ -142,8 +167,6 @@ final class ObjectState {
                 return keysAndValues((Map<?, ?>) object);
             } else if (type == Date.class || type == Timestamp.class) {
                 return new Object[] {((Date) object).toInstant()};
-            } else if (type == byte[].class) {
-                return new Object[] {new String((byte[]) object, StandardCharsets.ISO_8859_1)};
             } else if (object instanceof Object[]) {
                 return ((Object[]) object).clone();
             }
@@ -176,7 +199,7 @@ final class ObjectState {
 
     /** Returns null unless readable fields alone decide how an object is serialised. */
     private static List<Field> findSerialisedFields(Class<?> type) {
-        if (!Serializable.class.isAssignableFrom(type) || writesItself(type)) {
+        if (!Serializable.class.isAssignableFrom(type) || WRITES_ITSELF.get(type)) {
             return null;
         }
         List<Field> fields = new ArrayList<>();
@@ -198,17 +221,5 @@ final class ObjectState {
             level = level.getSuperclass();
         }
         return fields;
-    }
-
-    static boolean writesItself(Class<?> type) {
-        for (Class<?> level = type; level != null; level = level.getSuperclass()) {
-            for (Method method : level.getDeclaredMethods()) {
-                String name = method.getName();
-                if (name.equals("writeObject") || name.equals("writeReplace")) {
-                    return true;
-                }
-            }
-        }
-        return Externalizable.class.isAssignableFrom(type);
     }
 }

@@ -11,7 +11,6 @@ import org.apache.catalina.DistributedManager;
 import org.apache.catalina.LifecycleException;
 import org.apache.catalina.LifecycleState;
 import org.apache.catalina.Session;
-import org.apache.catalina.Valve;
 import org.apache.catalina.session.ManagerBase;
 import org.apache.catalina.session.StandardSession;
 import org.apache.juli.logging.Log;
@@ -123,15 +122,9 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
     @Override
     public void setContext(Context context) {
         super.setContext(context);
-        if (context == null) {
-            return;
+        if (context != null && !ScopeValve.hasValve(context, ReplicaValve.class)) {
+            context.getPipeline().addValve(new ReplicaValve());
         }
-        for (Valve valve : context.getPipeline().getValves()) {
-            if (valve instanceof ReplicaValve) {
-                return;
-            }
-        }
-        context.getPipeline().addValve(new ReplicaValve());
     }
 
     @Override

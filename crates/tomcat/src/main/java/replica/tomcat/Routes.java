@@ -75,7 +75,7 @@ final class Routes {
      * would pass that session on to another application after a rewrite.
      */
     private static Session lookUp(Request request, ReplicaManager manager) {
-        if (ScopeValve.hostHas(request, RewriteValve.class)) {
+        if (ScopeValve.hasValve(request.getHost(), RewriteValve.class)) {
             return manager.findSession(request.getRequestedSessionId());
         }
         return request.getSessionInternal(false);

@@ -2,6 +2,7 @@ package replica.tomcat;
 
 import jakarta.servlet.ServletException;
 import java.io.IOException;
+import org.apache.catalina.Container;
 import org.apache.catalina.Context;
 import org.apache.catalina.Engine;
 import org.apache.catalina.Valve;
@@ -21,10 +22,8 @@ final class ScopeValve extends ValveBase {
 
     /** All applications of an engine share one valve. */
     static synchronized void install(Engine engine) {
-        for (Valve valve : engine.getPipeline().getValves()) {
-            if (valve instanceof ScopeValve) {
-                return;
-            }
+        if (hasValve(engine, ScopeValve.class)) {
+            return;
         }
         Valve valve = new ScopeValve();
         // Tomcat would link the valve only after a running request can reach the valve.
@@ -67,7 +66,7 @@ final class ScopeValve extends ValveBase {
     private static void prepareSession(Request request, RequestScope scope) {
         try {
             Routes.bind(request, (ReplicaManager) request.getContext().getManager());
-            if (hostHas(request, SingleSignOn.class)) {
+            if (hasValve(request.getHost(), SingleSignOn.class)) {
                 // That valve trusts its cookie until this Tomcat learns of the session's end.
                 request.getContext().getManager().findSession(request.getRequestedSessionId());
             }
@@ -78,8 +77,8 @@ final class ScopeValve extends ValveBase {
         }
     }
 
-    static boolean hostHas(Request request, Class<? extends Valve> type) {
-        Valve valve = request.getHost().getPipeline().getFirst();
+    static boolean hasValve(Container container, Class<? extends Valve> type) {
+        Valve valve = container.getPipeline().getFirst();
         while (valve != null && !type.isInstance(valve)) {
             valve = valve.getNext();
         }

@@ -8,7 +8,6 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.ConcurrentModificationException;
-import java.util.HashMap;
 import java.util.HashSet;
 import java.util.IdentityHashMap;
 import java.util.List;
@@ -168,57 +167,27 @@ final class SessionContent {
     }
 
     /**
-     * Serialises those of these fields that may have changed. The caller does not hold the lock of
-     * the session, because the code of the application may wait for other locks.
+     * Serialises those of these fields, and of their aliases, that may have changed. The caller does
+     * not hold the lock of the session, because the code of the application may wait for other locks.
      */
     List<Change> findChanges(Collection<String> selected) {
-        List<String> suspects = new ArrayList<>();
-        Map<String, Change> skipped = new HashMap<>();
-        Map<Field, ObjectState> states = new HashMap<>();
-        for (String field : selected) {
-            Field known = fields.get(field);
-            if (known == null || known.value == null || known.value != session.valueOf(field)
-                    || known.state == ObjectState.OPAQUE || pending.containsKey(field)) {
-                suspects.add(field);
-                continue;
-            }
-            ObjectState state = known.state;
-            if (state == null || !state.isCurrent()) {
-                state = ObjectState.of(known.value);
-                known.state = state;
-            }
-            if (state.isConfirmed()) {
-                Change none = new Change(field, null, known, known.value);
-                none.bytes = known.baseline;
-                skipped.put(field, none);
-            } else {
-                suspects.add(field);
-                states.put(known, state);
-            }
-        }
-        List<Change> changes = encode(suspects);
-        for (Change change : changes) {
-            skipped.remove(change.field);
-            ObjectState state = states.get(change.known);
-            if (state != null && !change.needsWrite && change.value == change.known.value) {
-                state.confirm();
-            }
-        }
-        // With these, areCurrent notices that a parallel request is storing another state.
-        changes.addAll(skipped.values());
-        return changes;
-    }
-
-    /** Serialises these fields, and those that share an object with them. */
-    private List<Change> encode(Collection<String> selected) {
         Map<Object, byte[]> encoded = new IdentityHashMap<>();
         Map<Object, Long> identities = new IdentityHashMap<>();
         List<Change> changes = new ArrayList<>();
         for (String field : withAliases(selected, identities)) {
             Change change =
                     new Change(field, pending.get(field), fields.get(field), session.valueOf(field));
+            // Bytes confirm only a state that was taken before them.
+            ObjectState state = encoded.containsKey(change.value) ? ObjectState.OPAQUE : stateOf(change);
+            if (state.isConfirmed()) {
+                // With this, areCurrent notices that a parallel request is storing another state.
+                change.bytes = change.known.baseline;
+                changes.add(change);
+                continue;
+            }
             if (change.value != null && !session.isFiltered(field, change.value)) {
-                change.bytes = encoded.computeIfAbsent(change.value, value -> serialiseSafely(change));
+                change.bytes =
+                        encoded.computeIfAbsent(change.value, value -> serialiseSafely(change, state));
                 if (change.bytes == BUSY) {
                     // The node keeps the last whole state until a later attempt succeeds.
                     pending.putIfAbsent(field, RETRY);
@@ -230,9 +199,26 @@ final class SessionContent {
                 }
             }
             change.needsWrite = needsWrite(change);
+            if (!change.needsWrite) {
+                state.confirm();
+            }
             changes.add(change);
         }
         return changes;
+    }
+
+    /** The present state of a value that can only have changed in place. Any other is opaque. */
+    private static ObjectState stateOf(Change change) {
+        Field known = change.known;
+        if (change.mark != null || known == null || known.value == null || known.value != change.value) {
+            return ObjectState.OPAQUE;
+        }
+        ObjectState state = known.state;
+        if (state == null || (state != ObjectState.OPAQUE && !state.isCurrent())) {
+            state = ObjectState.of(known.value);
+            known.state = state;
+        }
+        return state;
     }
 
     /** False if a parallel request has stored, read or replaced a field since the encoding. */
@@ -318,13 +304,11 @@ final class SessionContent {
                 identities.put(value, null);
             }
         }
-        if (!identities.isEmpty()) {
-            for (Map.Entry<String, Field> field : fields.entrySet()) {
-                Field known = field.getValue();
-                if (identities.containsKey(known.value)) {
-                    identities.put(known.value, identityIn(known.baseline));
-                    all.add(field.getKey());
-                }
+        for (Map.Entry<String, Field> field : fields.entrySet()) {
+            Field known = field.getValue();
+            if (identities.containsKey(known.value)) {
+                identities.put(known.value, identityIn(known.baseline));
+                all.add(field.getKey());
             }
         }
         return all;
@@ -347,11 +331,11 @@ final class SessionContent {
     }
 
     /** Only a request that has made a call waits for a lock, after the application has returned. */
-    private byte[] serialiseSafely(Change change) {
+    private byte[] serialiseSafely(Change change, ObjectState state) {
         RequestScope scope = RequestScope.current();
         boolean isInValve = scope != null && scope.isInValve;
         if (!ObjectState.isMutable(change.value) || (isInValve && scope.hasCalls && isCall(change.mark))
-                || ObjectState.of(change.value) != ObjectState.OPAQUE) {
+                || state != ObjectState.OPAQUE || ObjectState.of(change.value) != ObjectState.OPAQUE) {
             return serialise(change, part -> {});
         }
         DetachedEncoding earlier = locked.get(change.field);

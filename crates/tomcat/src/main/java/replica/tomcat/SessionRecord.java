@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashMap;
@@ -14,7 +13,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.BiPredicate;
-import replica.tomcat.SessionStore.Outline;
 import replica.tomcat.SessionStore.Snapshot;
 
 /**
@@ -53,7 +51,7 @@ final class SessionRecord {
     private final Map<String, Integer> sizes = new HashMap<>();
     private final Map<String, byte[]> markers = new HashMap<>(2);
 
-    /** Whether the outline would show every write since the last read. */
+    /** Whether the names and the markers would show every write since the last read. */
     private boolean isTraceable;
 
     /** A session that the node does not have yet. */
@@ -98,15 +96,13 @@ final class SessionRecord {
         if (!isTraceable || sizes.values().stream().mapToLong(size -> size).sum() <= SMALL_BYTES_MAX) {
             return false;
         }
-        Outline outline = store.outline(id, List.copyOf(markers.keySet()));
-        SessionTimer found = SessionTimer.resume(timer.interval, outline.ttlMs);
-        if (!outline.fields.equals(sizes.keySet()) || found.hasRestartedSince(timer)) {
+        Long ttlMs = store.ttlIfUnchanged(id, sizes.keySet(), markers);
+        if (ttlMs == null) {
             return false;
         }
-        for (Map.Entry<String, byte[]> marker : markers.entrySet()) {
-            if (!Arrays.equals(marker.getValue(), outline.markers.get(marker.getKey()))) {
-                return false;
-            }
+        SessionTimer found = SessionTimer.resume(timer.interval, ttlMs);
+        if (found.hasRestartedSince(timer)) {
+            return false;
         }
         timer = found;
         return true;

@@ -4,9 +4,9 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.security.SecureRandom;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -40,19 +40,6 @@ final class SessionStore {
             this.created = created;
             this.timer = timer;
             this.fields = fields;
-        }
-    }
-
-    /** The names of a session's fields, and the values of some markers. */
-    static final class Outline {
-        final Set<String> fields;
-        final Map<String, byte[]> markers;
-        final long ttlMs;
-
-        Outline(Set<String> fields, Map<String, byte[]> markers, long ttlMs) {
-            this.fields = fields;
-            this.markers = markers;
-            this.ttlMs = ttlMs;
         }
     }
 
@@ -102,19 +89,17 @@ final class SessionStore {
         return new Snapshot(id, Long.parseLong(text(created)), timer, fields);
     }
 
-    Outline outline(String id, List<String> markers) {
-        List<Object> get = new ArrayList<>(List.of("HMGET", key(id)));
-        get.addAll(markers);
-        List<Object> replies = send(List.of("HKEYS", key(id)), get, List.of("PTTL", key(id)));
-        Set<String> fields = new HashSet<>();
-        for (Object field : (List<?>) replies.get(0)) {
-            fields.add(text(field));
-        }
-        Map<String, byte[]> values = new HashMap<>();
-        for (int i = 0; i < markers.size(); i++) {
-            values.put(markers.get(i), (byte[]) ((List<?>) replies.get(1)).get(i));
-        }
-        return new Outline(fields, values, (Long) replies.get(2));
+    /** Returns the reply of PTTL, or null unless the session has just these fields and markers. */
+    Long ttlIfUnchanged(String id, Set<String> fields, Map<String, byte[]> markers) {
+        String key = key(id);
+        List<Object> get = new ArrayList<>(List.of("HMGET", key));
+        get.addAll(markers.keySet());
+        List<Object> replies = send(List.of("HKEYS", key), get, List.of("PTTL", key));
+        List<?> names = (List<?>) replies.get(0);
+        boolean isUnchanged = names.size() == fields.size()
+                && names.stream().allMatch(name -> fields.contains(text(name)))
+                && Arrays.deepEquals(markers.values().toArray(), ((List<?>) replies.get(1)).toArray());
+        return isUnchanged ? (Long) replies.get(2) : null;
     }
 
     boolean belongsToSibling(String id) {
