@@ -31,8 +31,8 @@ use crate::limits::{
     LEASE_SIGNED_EVERY, PAUSE_MIN, WANTED_LEASE_SHARED_FOR,
 };
 use crate::record::{self, MEMBERS, Record, Role};
-use crate::sessions::{DISCARDED, KeyHash, RecordId};
-use crate::writing::{Attempt, Creation, NewRecord, editing, ending};
+use crate::sessions::{KeyHash, RecordId};
+use crate::writing::{Attempt, Creation, NewRecord, editing};
 use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, Scope};
 
 /// The right to run one script, with the handle of that script. Dropping it lets the next one run.
@@ -250,7 +250,7 @@ impl<H: Host> Keyspace<H> {
                     }
                 }
             } else if is_next || last_seen.elapsed() >= left_free_for {
-                let mut attempt = pin!(keys.try_lease(key, &entry));
+                let mut attempt = pin!(keys.try_lease(key, &entry, has_waited));
                 let taken = match timeout(Duration::from_millis(STALLED_MS), &mut attempt).await {
                     Ok(taken) => taken,
                     // The first owner may have crashed. The next steps need not each wait for it.
@@ -260,17 +260,13 @@ impl<H: Host> Keyspace<H> {
                             && self.has_lease_ended(lease)
                         {
                             // The repeated end probes the owners in the shard of the leases.
-                            self.host().commit_detached(ending(
-                                lease,
-                                VersionVector::new(),
-                                DISCARDED,
-                            ));
+                            self.start_ending_id(lease, VersionVector::new());
                         }
                         attempt.await
                     }
                 };
                 match taken {
-                    Ok(Some(lease)) => return Ok(Some(Lease { has_waited, ..lease })),
+                    Ok(Some(lease)) => return Ok(Some(lease)),
                     // If the record exists in spite of the error, it expires.
                     Ok(None) | Err(KeyspaceError::Unavailable) => {}
                     Err(KeyspaceError::Full) => return Ok(None),
@@ -284,7 +280,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
     fn end_lease(&self, lease: &Lease) {
-        self.host().commit_detached(ending(lease.record, lease.version.clone(), DISCARDED));
+        self.start_ending_id(lease.record, lease.version.clone());
     }
 
     /// Writes the name of a key again. Each shard notices a silent owner by itself, so the first write
@@ -309,7 +305,12 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// `None` if another node was first.
-    async fn try_lease(&self, key: Key<'_>, entry: &Entry) -> Result<Option<Lease>> {
+    async fn try_lease(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        has_waited: bool,
+    ) -> Result<Option<Lease>> {
         let renewed = Instant::now();
         let expiry = self.now().plus(LEASE_MS);
         let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
@@ -319,15 +320,7 @@ impl<H: Host> Keyspace<H> {
         let taken = Instant::now();
         let creation_time = taken - renewed;
         self.0.lease_creation_ms.store(creation_time.as_millis() as u64, Ordering::Relaxed);
-        Ok(Some(Lease {
-            record,
-            version,
-            taken,
-            creation_time,
-            renewed,
-            expiry,
-            has_waited: false,
-        }))
+        Ok(Some(Lease { record, version, taken, creation_time, renewed, expiry, has_waited }))
     }
 }
 

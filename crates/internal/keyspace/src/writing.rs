@@ -258,8 +258,11 @@ impl<H: Host> Keyspace<H> {
 
     /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
     pub(crate) fn start_ending(&self, record: &Record) {
-        let context = record.data.version.clone();
-        self.host().commit_detached(ending(record.id, context, DISCARDED));
+        self.start_ending_id(record.id, record.data.version.clone());
+    }
+
+    pub(crate) fn start_ending_id(&self, id: RecordId, context: VersionVector) {
+        self.host().commit_detached(ending(id, context, DISCARDED));
     }
 
     /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
@@ -302,7 +305,7 @@ pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
     Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
-pub(crate) const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
+const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
     Commit {
         key: id,
         lifecycle: Lifecycle::End(reason),

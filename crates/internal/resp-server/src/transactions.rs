@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use keyspace::{Batch, Key, KeyspaceError};
 use replica::Replica;
 use replica::keyspace::Keyspace;
@@ -201,12 +200,13 @@ impl Transaction {
     }
 }
 
-fn key_of((database, name): &(u8, Bytes)) -> Key<'_> {
+fn key_of((database, name): &Name) -> Key<'_> {
     Key { database: *database, name }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use resp::Request;
 
     use super::*;
