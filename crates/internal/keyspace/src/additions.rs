@@ -105,7 +105,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<Number> {
         let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.0.additions[lock].lock()).await;
-        let _guard = locked.map_err(|_| KeyspaceError::NotReady)?;
+        let _guard = locked.map_err(|_| self.miss_turn())?;
         let is_single = self.1.turns == TurnPolicy::EachCommand;
         let mut restarts = Restarts::new();
         loop {
@@ -114,7 +114,7 @@ impl<H: Host> Keyspace<H> {
             let entry = self.prepare_write(key, lookup?.entry).await?;
             // The client may have given up and repeated the command, which would count twice.
             if Instant::now() > until {
-                return Err(KeyspaceError::NotReady);
+                return Err(self.miss_turn());
             }
             let value = value_of(&entry, field)?;
             let sum = amount.added_to(value.as_deref())?;
@@ -210,7 +210,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_addition_whose_turn_comes_after_wait_max_is_not_made() {
-        let keys = TestHost::new().keyspace();
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
         let key = Key { database: 0, name: b"attempts" };
         let earlier: Vec<_> = keys.0.additions.iter().map(|it| it.try_lock().unwrap()).collect();
         let mut late = pin!(keys.add_integer(key, None, 1));
@@ -218,6 +218,17 @@ mod tests {
         drop(earlier);
         tokio::time::sleep(2 * TestHost::WAIT_MAX).await;
         assert_eq!(late.await, Err(KeyspaceError::NotReady));
+        assert!(keys.has_missed_turn());
         assert_eq!(keys.get(key).await, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn an_addition_that_stays_behind_others_reports_a_busy_key() {
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
+        let key = Key { database: 0, name: b"attempts" };
+        let earlier: Vec<_> = keys.0.additions.iter().map(|it| it.try_lock().unwrap()).collect();
+        assert_eq!(keys.add_integer(key, None, 1).await, Err(KeyspaceError::NotReady));
+        assert!(keys.has_missed_turn());
+        drop(earlier);
     }
 }

@@ -218,6 +218,7 @@ impl<H: Host> Keyspace<H> {
         let mut present = ended.map(|lease| lease.record);
         let mut is_next = present.is_none();
         let mut has_waited = false;
+        let mut has_failed = false;
         let mut first_seen = Instant::now();
         let mut last_seen = first_seen;
         let mut next_signature = first_seen;
@@ -267,15 +268,16 @@ impl<H: Host> Keyspace<H> {
                 };
                 match taken {
                     Ok(Some(lease)) => return Ok(Some(lease)),
+                    Ok(None) => {}
                     // If the record exists in spite of the error, it expires.
-                    Ok(None) | Err(KeyspaceError::Unavailable) => {}
+                    Err(KeyspaceError::Unavailable) => has_failed = true,
                     Err(KeyspaceError::Full) => return Ok(None),
                     Err(error) => return Err(error),
                 }
             }
             sleep((first_seen.elapsed() / 16).clamp(PAUSE_MIN, LEASE_POLL_MAX)).await;
         }
-        Err(if has_waited { self.miss_turn() } else { KeyspaceError::NotReady })
+        Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
     }
 
     /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
@@ -425,6 +427,14 @@ mod tests {
         assert!(there.take_turn_until(KEY, soon()).await.is_ok());
         assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
         assert!(here.0.queues.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_script_that_leaves_the_queue_with_no_time_left_reports_a_busy_key() {
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
+        let turn = keys.take_turn_until(KEY, Instant::now()).await;
+        assert_eq!(turn.err(), Some(KeyspaceError::NotReady));
+        assert!(keys.has_missed_turn());
     }
 
     #[tokio::test]
