@@ -211,13 +211,18 @@ mod tests {
 
     use super::*;
 
-    /// The names whose turns these commands take, and those with a planned expiry.
-    fn planned(lines: &str) -> [String; 2] {
+    fn parsed(lines: &str) -> Vec<Option<Command>> {
         let mut commands = Vec::new();
         for line in lines.split("; ") {
             let arguments = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
             commands.push(Command::parse(Request::new(arguments).unwrap()).ok());
         }
+        commands
+    }
+
+    /// The names whose turns these commands take, and those with a planned expiry.
+    fn planned(lines: &str) -> [String; 2] {
+        let commands = parsed(lines);
         let parts = plan(0, &commands.iter().map(Option::as_ref).collect::<Vec<_>>());
         let Some(Part { transaction, .. }) = parts.first() else { return Default::default() };
         let show = |(database, name): &Name| format!("{database}{}", name.escape_ascii());
@@ -243,6 +248,28 @@ mod tests {
             ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a", "2w"),
         ] {
             assert_eq!(planned(lines), [turns, expiries], "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_limiter_adds_and_neither_replaces_nor_removes_a_value() {
+        for (lines, expected) in [
+            ("SET k 0 NX EX 9; INCR k; PTTL k", true),
+            ("SETNX k 0; DECRBY k 2; EXPIRE k 9 NX", true),
+            ("SELECT 1; HINCRBYFLOAT k f 0.5; MGET a b", true),
+            ("INCR k; SET k 0 EX never", true),
+            ("SETNX lock v; PEXPIRE lock 9", false),
+            ("INCR k; GET code; DEL code", false),
+            ("INCR k; GET code; EXPIRE code 0", false),
+            ("INCR k; GET code; SET code used", false),
+            ("GETDEL code; INCR k", false),
+            ("INCR k; DEL a b", false),
+            ("INCR k; SADD winners ada", false),
+            ("INCR k; EVAL return 0", false),
+        ] {
+            let commands = parsed(lines);
+            let commands: Vec<_> = commands.iter().map(Option::as_ref).collect();
+            assert_eq!(is_limiter(&commands), expected, "{lines}");
         }
     }
 }
