@@ -53,7 +53,21 @@ pub(super) fn near(cluster: &Cluster) -> Result<()> {
     check_rate(cluster, Traffic::Transaction, 300 / share, 2 * MILLISECOND)?;
     check_rate(cluster, Traffic::Script, 300 / share, 2 * MILLISECOND)?;
     check_rate(cluster, Traffic::Expirations, 200 / share, 2 * MILLISECOND)?;
-    check_rate(cluster, Traffic::Index, 300 / share, MILLISECOND / 2)
+    check_rate(cluster, Traffic::Index, 300 / share, MILLISECOND / 2)?;
+    check_queues_stay_short(cluster)
+}
+
+/// A shared connection keeps up with the full rate, also on a node without a copy.
+fn check_queues_stay_short(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
+    let load =
+        Load { traffic: Traffic::Expirations, connections: Connections::Shared, per_second: 200 };
+    let answers = load.run(cluster, || ()).into_iter().collect::<Result<Vec<_>>>()?;
+    let (median, slowest) = median_and_slowest(&answers);
+    let result = format!("{load:?}: {median:.1?}, at most {slowest:.1?}");
+    tracing::info!("{result}");
+    ensure!(slowest < SECOND / 2, result);
+    load.traffic.check(&answers)
 }
 
 pub(super) fn far(cluster: &Cluster) -> Result<()> {

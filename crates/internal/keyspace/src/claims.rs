@@ -6,7 +6,8 @@
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_MAX};
+use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_MAX, MEMBERS_QUEUED_MAX};
+use crate::sessions::KeyHash;
 use crate::turns::{Turn, TurnPolicy};
 use crate::{Host, Key, Keyspace, Result};
 
@@ -57,6 +58,18 @@ impl<H: Host> Keyspace<H> {
             TurnPolicy::None | TurnPolicy::Held => ClaimState::Decided(None),
         };
         Claim { keys: self, key, without_turn, until: Instant::now() + wait, state }
+    }
+
+    /// The claim of a command that adds or removes members. A node without a copy needs round trips
+    /// for each command, so with turns it would never work off the queue of a connection.
+    pub(crate) fn claim_members<'a>(&'a self, key: Key<'a>) -> Claim<'a, H> {
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        if self.arrived().elapsed() >= MEMBERS_QUEUED_MAX
+            && self.read_local_key(&KeyHash::of(key), |_| Some(())).is_none()
+        {
+            claim.state = ClaimState::Decided(None);
+        }
+        claim
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) type Deferred = Shared<BoxFuture<'static, Result<Attempt>>>;
 /// What the steps of one command, script or transaction share.
 #[derive(Default)]
 pub(crate) struct CommandState {
-    pub(crate) arrived: Option<Instant>,
+    arrived: Option<Instant>,
     /// The keys whose turns it has.
     turns: Mutex<Vec<KeyHash>>,
     has_missed_turn: AtomicBool,
@@ -49,6 +49,14 @@ impl<H: Host> Keyspace<H> {
     pub fn for_command(&self, arrived: Instant, may_defer: bool) -> Self {
         let state = CommandState { arrived: Some(arrived), may_defer, ..CommandState::default() };
         Self(self.0.clone(), Scope { command: Some(Arc::new(state)), ..self.1.clone() })
+    }
+
+    /// When the command reached this node; now, for a command of the node itself.
+    pub(crate) fn arrived(&self) -> Instant {
+        match self.1.command.as_deref() {
+            Some(CommandState { arrived: Some(arrived), .. }) => *arrived,
+            Some(_) | None => Instant::now(),
+        }
     }
 
     /// Waits until all owners have the edits of this command. If a record has ended meanwhile, its

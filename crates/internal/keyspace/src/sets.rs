@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::reading::Needs;
 use crate::writing::{Attempt, Restarts};
@@ -28,7 +27,7 @@ impl<H: Host> Keyspace<H> {
     /// Adds members, and returns how many are new.
     pub async fn add_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let added: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim_members(key);
         let mut restarts = Restarts::new();
         loop {
             let entry = match self.part_with_members(key, &added) {
@@ -62,7 +61,7 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let removed: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim_members(key);
         loop {
             let entry = match self.part_with_members(key, &removed) {
                 Some(part) => part,

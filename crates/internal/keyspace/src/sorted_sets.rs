@@ -127,7 +127,7 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_scores(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let named: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim_members(key);
         loop {
             let entry = match self.part_with_members(key, &named) {
                 Some(part) => part,
@@ -162,7 +162,7 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<usize> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim_members(key);
         loop {
             let entry = match self.part_with_scores(key, range) {
                 Some(part) => part,

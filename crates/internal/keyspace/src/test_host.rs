@@ -27,6 +27,8 @@ pub(crate) struct TestHost {
     now: Arc<Mutex<Time>>,
     life_ms_max: Arc<Mutex<u64>>,
     evicts_keys: bool,
+    /// If false, a test can make claims, but cannot read.
+    pub(crate) has_copies: bool,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
 }
@@ -57,6 +59,7 @@ impl TestHost {
             now: Arc::new(now.into()),
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
+            has_copies: true,
             acknowledgements: Arc::default(),
         }
     }
@@ -142,7 +145,7 @@ impl Host for TestHost {
     }
 
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
-        self.with_node(|node, _| node.serves_alone(key).then(|| read(node)))
+        self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
     }
 
     async fn read_range(&self, _: &KeyRange) -> Result<RangePage> {

@@ -126,8 +126,7 @@ impl<H: Host> Keyspace<H> {
         until: Instant,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Turn<H>> {
-        let arrived =
-            self.1.command.as_ref().and_then(|it| it.arrived).unwrap_or_else(Instant::now);
+        let arrived = self.arrived();
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
             return Err(self.miss_turn());
         };

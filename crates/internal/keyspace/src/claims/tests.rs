@@ -6,7 +6,9 @@
 use std::pin::pin;
 
 use futures_util::FutureExt as _;
+use tokio::time::Instant;
 
+use crate::limits::MEMBERS_QUEUED_MAX;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, ScoreIf};
 
@@ -71,6 +73,21 @@ async fn without_its_turn_a_deletion_still_deletes_but_gives_no_value_away() {
     other.set(KEY, b"code", HOUR, Condition::Always).await.unwrap();
     assert_eq!(client.get_and_delete(KEY).await, Err(KeyspaceError::Unavailable));
     assert_eq!(other.get(KEY).await, Ok(None));
+}
+
+#[tokio::test]
+async fn bound_members_queued_max() {
+    let queued = Instant::now() - MEMBERS_QUEUED_MAX;
+    // In the future, so that a slow test does not age the command.
+    let fresh = Instant::now() + 1_000 * MEMBERS_QUEUED_MAX;
+    for (has_copies, arrived, takes_turn) in
+        [(true, queued, true), (false, fresh, true), (false, queued, false)]
+    {
+        let mut host = TestHost::new();
+        host.has_copies = has_copies;
+        let command = host.keyspace().for_clients().for_command(arrived, true);
+        assert_eq!(command.claim_members(KEY).is_pending(), takes_turn);
+    }
 }
 
 #[tokio::test]
