@@ -2,6 +2,7 @@
 //! before the response is sent.
 
 use std::pin::Pin;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 
 use axum::extract::Request;
@@ -170,8 +171,9 @@ impl RequestSession {
             return self.end_event_stream(self.render(response));
         };
         let outcome = outcome_of(self.status_of(&response));
+        // Pinned, because wrapping the future itself would copy it.
         let mut reply =
-            opened.finish(outcome, || self.is_for_page()).instrument(span.clone()).await;
+            pin!(opened.finish(outcome, || self.is_for_page())).instrument(span.clone()).await;
         if let Some(error) = reply.error.take() {
             response = Error::from(error).into_response();
         } else if reply.has_signed_in && self.0.grpc.is_some() {
