@@ -129,8 +129,8 @@ pub(crate) const EXACT_ADDITIONS_MAX: u128 = 20;
 /// a part of `resp.wait_max`.
 pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// On a node without a copy, a command for members takes no turn once it has waited this long behind
-/// others of its connection. The replies for sessions wait behind it too.
+/// On a node without a copy, a command for members takes no turn once it has waited this long to
+/// begin, as on a busy connection. The replies for sessions wait behind it there.
 pub(crate) const MEMBERS_QUEUED_MAX: Duration = Duration::from_millis(100);
 
 /// How often a command that waits for its turn looks whether it still needs the turn.
