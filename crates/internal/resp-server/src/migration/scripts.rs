@@ -27,40 +27,8 @@ pub(super) const PREFIX: &str = "replica-node:";
 /// The code of the error for a move that Redis no longer knows.
 pub(super) const LOST: &str = "MOVELOST";
 
-/// A script with the names of the keys. Its `select` does not outlast it.
-macro_rules! script {
-    ($prefix:expr, $($body:expr),+) => {{
-        let mut command = redis::cmd("EVAL");
-        command.arg(concat!(
-            "local call, phase, move, changed, cutover = redis.call, KEYS[1] .. 'phase', \
-             KEYS[1] .. 'move', KEYS[1] .. 'changed', KEYS[1] .. 'cutover' call('select', 0) ",
-            $($body),+
-        ));
-        command.arg(1).arg($prefix);
-        command
-    }};
-}
-
-/// A script that fails unless the move with this id is running. Its arguments begin at 2.
-macro_rules! script_of_move {
-    ($prefix:expr, $id:expr, $($body:expr),+) => {{
-        let mut command = script!(
-            $prefix,
-            "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
-                return redis.error_reply('MOVELOST the move has ended')
-            end
-            call('del', KEYS[1]) ",
-            $($body),+
-        );
-        command.arg($id);
-        command
-    }};
-}
-
 /// Defines `read`, which returns the type, the time to live and the items of a key, and the time.
-macro_rules! define_read {
-    () => {
-        "local function read(name, bytes_max, items_max)
+const DEFINE_READ: &str = "local function read(name, bytes_max, items_max)
             local kind, items = redis.pcall('type', name).ok or 'forbidden', {}
             if kind == 'string' and call('strlen', name) <= bytes_max then
                 items = {call('get', name)}
@@ -73,8 +41,22 @@ macro_rules! define_read {
             end
             local ttl, time = #items > 0 and call('pttl', name) or -1, call('time')
             return kind, ttl, items, time[1] * 1000 + math.floor(time[2] / 1000)
-        end "
-    };
+        end ";
+
+/// A script with the names of the keys. Its `select` does not outlast it.
+fn script(prefix: &str, lua: &str) -> Cmd {
+    let names = "local call, phase, move, changed, cutover = redis.call, KEYS[1] .. 'phase', \
+        KEYS[1] .. 'move', KEYS[1] .. 'changed', KEYS[1] .. 'cutover' call('select', 0) ";
+    redis::cmd("EVAL").arg([names, lua].concat()).arg(1).arg(prefix).take()
+}
+
+/// A script that fails unless the move with this id is running. Its arguments begin at 2.
+fn script_of_move(prefix: &str, id: &str, lua: &str) -> Cmd {
+    let check = "if call('hget', move, 'id') ~= ARGV[1] or call('exists', changed) == 0 then
+                return redis.error_reply('MOVELOST the move has ended')
+            end
+            call('del', KEYS[1]) ";
+    script(prefix, &[check, lua].concat()).arg(id).take()
 }
 
 /// How the set of changed keys names a key.
@@ -84,16 +66,12 @@ pub(super) fn change(database: u8, name: &[u8]) -> Vec<u8> {
 
 /// Notes changed keys if a move is running. Returns the phase.
 pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "if #ARGV > 0 and call('exists', changed) == 1 then \
+    let lua = "if #ARGV > 0 and call('exists', changed) == 1 then \
             call('del', KEYS[1]) \
             for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
         end \
-        return tonumber(call('get', phase) or 0)"
-    );
-    command.arg(changes);
-    command
+        return tonumber(call('get', phase) or 0)";
+    script(prefix, lua).arg(changes).take()
 }
 
 /// Stores a node's confirmation, its changed keys and, unless they are empty, its reports, if a move
@@ -107,146 +85,105 @@ pub(super) fn poll(
     scripts: &str,
     changes: &[Vec<u8>],
 ) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "local now = tonumber(call('get', phase) or 0)
+    let lua = "local now = tonumber(call('get', phase) or 0)
         if call('exists', move, changed) < 2 then return {now, '', ''} end
         call('del', KEYS[1])
         if ARGV[3] ~= '' then call('hset', move, 'usage ' .. ARGV[1], ARGV[3]) end
         if ARGV[4] ~= '' then call('hset', move, 'scripts ' .. ARGV[1], ARGV[4]) end
         for i = 5, #ARGV do call('sadd', changed, ARGV[i]) end
         call('hset', move, 'node ' .. ARGV[1], ARGV[2])
-        return {now, call('hget', move, 'id'), call('get', cutover) or ''}"
-    );
-    command.arg(node).arg(confirmation).arg(usage).arg(scripts).arg(changes);
-    command
+        return {now, call('hget', move, 'id'), call('get', cutover) or ''}";
+    script(prefix, lua).arg(node).arg(confirmation).arg(usage).arg(scripts).arg(changes).take()
 }
 
 /// Begins a move. Returns false if another one is running, or Redis knows a later phase.
 pub(super) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "local known, ours = tonumber(call('get', phase) or 0), tonumber(ARGV[2])
+    let lua = "local known, ours = tonumber(call('get', phase) or 0), tonumber(ARGV[2])
         if call('exists', move) == 1 or known > ours then return 0 end
         call('del', changed, cutover)
         if known < ours then call('set', phase, ARGV[2]) end
         call('hset', move, 'id', ARGV[1])
         call('sadd', changed, '')
         call('pexpire', move, ARGV[3])
-        return call('pexpire', changed, ARGV[3])"
-    );
-    command.arg(id).arg(phase).arg(millis(lease));
-    command
+        return call('pexpire', changed, ARGV[3])";
+    script(prefix, lua).arg(id).arg(phase).arg(millis(lease)).take()
 }
 
 pub(super) fn renew(prefix: &str, id: &str, lease: Duration) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])"
-    );
-    command.arg(millis(lease));
-    command
+    let lua = "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])";
+    script_of_move(prefix, id, lua).arg(millis(lease)).take()
 }
 
 /// Returns the `node` (the confirmation), the `usage` or the `scripts` of each of these nodes. The
 /// text is empty if a node has sent none.
 pub(super) fn reports(prefix: &str, id: &str, topic: &str, nodes: &[String]) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        "local all = {}
+    let lua = "local all = {}
         for i = 3, #ARGV do all[i - 2] = call('hget', move, ARGV[2] .. ' ' .. ARGV[i]) or '' end
-        return all"
-    );
-    command.arg(topic).arg(nodes);
-    command
+        return all";
+    script_of_move(prefix, id, lua).arg(topic).arg(nodes).take()
 }
 
 /// Removes and returns up to `count` changed keys. Returns none only if there is none.
 pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        "local taken = {}
+    let lua = "local taken = {}
         for _, key in ipairs(call('srandmember', changed, ARGV[2])) do
             if key ~= '' then call('srem', changed, key) taken[#taken + 1] = key end
         end
-        return taken"
-    );
-    command.arg(count);
-    command
+        return taken";
+    script_of_move(prefix, id, lua).arg(count).take()
 }
 
 pub(super) fn begin_cutover(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
-    let mut command = script_of_move!(prefix, id, "call('set', cutover, ARGV[2], 'px', ARGV[3])");
-    command.arg(number).arg(millis(length));
-    command
+    let lua = "call('set', cutover, ARGV[2], 'px', ARGV[3])";
+    script_of_move(prefix, id, lua).arg(number).arg(millis(length)).take()
 }
 
 /// Lets the nodes go on. If this succeeds, no [`finish`] has succeeded, nor will a delayed one.
 pub(super) fn end_cutover(prefix: &str, id: &str) -> Cmd {
-    script_of_move!(prefix, id, "call('del', cutover)")
+    script_of_move(prefix, id, "call('del', cutover)")
 }
 
 /// Ends the move with a new phase. Returns false if the cutover is over, or a changed key is left.
 pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        "if call('get', cutover) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
+    let lua = "if call('get', cutover) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
         call('set', phase, ARGV[3])
         call('del', move, changed, cutover, ARGV[4], ARGV[5])
-        return 1"
-    );
+        return 1";
     // A rehearsal may have left a ledger for the new phase.
-    command
+    script_of_move(prefix, id, lua)
         .arg(cutover)
         .arg(phase)
         .arg(ledger_name(prefix, phase - 1))
-        .arg(ledger_name(prefix, phase));
-    command
+        .arg(ledger_name(prefix, phase))
+        .take()
 }
 
 /// Ends the move without a new phase.
 pub(super) fn abandon(prefix: &str, id: &str) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, cutover) end"
-    );
-    command.arg(id);
-    command
+    let lua = "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, cutover) end";
+    script(prefix, lua).arg(id).take()
 }
 
 pub(super) fn read_ledger(prefix: &str, phase: u64) -> Cmd {
-    let mut command = redis::cmd("GET");
-    command.arg(ledger_name(prefix, phase));
-    command
+    redis::cmd("GET").arg(ledger_name(prefix, phase)).take()
 }
 
 pub(super) fn write_ledger(prefix: &str, phase: u64, ledger: &Ledger) -> Cmd {
-    let mut command = script!(prefix, "call('del', KEYS[1]) call('set', ARGV[1], ARGV[2])");
-    command.arg(ledger_name(prefix, phase)).arg(ledger.to_bytes());
-    command
+    let lua = "call('del', KEYS[1]) call('set', ARGV[1], ARGV[2])";
+    script(prefix, lua).arg(ledger_name(prefix, phase)).arg(ledger.to_bytes()).take()
 }
 
 /// Does nothing if Redis has no ledger, because a part would pass for the whole.
 pub(super) fn extend_ledger(prefix: &str, phase: u64, more: &Ledger) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "call('del', KEYS[1])
-        if call('exists', ARGV[1]) == 1 then call('append', ARGV[1], ARGV[2]) end"
-    );
-    command.arg(ledger_name(prefix, phase)).arg(more.to_bytes());
-    command
+    let lua = "call('del', KEYS[1])
+        if call('exists', ARGV[1]) == 1 then call('append', ARGV[1], ARGV[2]) end";
+    script(prefix, lua).arg(ledger_name(prefix, phase)).arg(more.to_bytes()).take()
 }
 
 /// Runs each command of the scripts in this file on a key that it deletes again. Returns the names
 /// of those that fail.
 pub(super) fn try_commands(prefix: &str) -> Cmd {
-    script!(
-        prefix,
-        "local refused = {}
+    let lua = "local refused = {}
         for _, command in ipairs({
             {'append', 1}, {'exists'}, {'get'}, {'hget', 1}, {'hgetall'}, {'hlen'}, {'hscan', 0},
             {'hset', 1, 1}, {'pexpire', 1}, {'pexpireat', 1}, {'pttl'}, {'sadd', 1}, {'scard'},
@@ -258,16 +195,14 @@ pub(super) fn try_commands(prefix: &str) -> Cmd {
             if type(reply) == 'table' and reply.err then refused[#refused + 1] = command[1] end
         end
         if redis.pcall('time').err then refused[#refused + 1] = 'time' end
-        return refused"
-    )
+        return refused";
+    script(prefix, lua)
 }
 
 /// Returns the type, the number of elements and the bytes of each key. It reads only about a
 /// hundred elements of a key, because Redis serves nobody else meanwhile.
 pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
-    let mut command = script!(
-        prefix,
-        "call('select', ARGV[1])
+    let lua = "call('select', ARGV[1])
         local keys = {}
         for i = 2, #ARGV do
             local name, count, bytes, sample, width = ARGV[i], 0, 0, {}, 2
@@ -284,10 +219,8 @@ pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
             for _, item in ipairs(sample) do bytes = bytes + #item * count * width / #sample end
             keys[i - 1] = {kind, count, bytes}
         end
-        return keys"
-    );
-    command.arg(database).arg(names);
-    command
+        return keys";
+    script(prefix, lua).arg(database).arg(names).take()
 }
 
 /// Returns the type, the time to live and the items of each key, and the time of its reading. It
@@ -299,16 +232,16 @@ pub(super) fn read(
     bytes_max: usize,
     items_max: usize,
 ) -> Cmd {
-    let mut command = script!(
-        prefix,
-        define_read!(),
-        "call('select', ARGV[1])
+    let lua = "call('select', ARGV[1])
         local keys = {}
         for i = 4, #ARGV do keys[i - 3] = {read(ARGV[i], tonumber(ARGV[2]), tonumber(ARGV[3]))} end
-        return keys"
-    );
-    command.arg(database).arg(bytes_max).arg(items_max).arg(names);
-    command
+        return keys";
+    script(prefix, &[DEFINE_READ, lua].concat())
+        .arg(database)
+        .arg(bytes_max)
+        .arg(items_max)
+        .arg(names)
+        .take()
 }
 
 /// Replaces keys, unless they have changed since the move has read them. Returns the names of the
@@ -318,11 +251,7 @@ pub(super) fn read(
 /// and the type, the expiry, the number of items and the items of the new key. A key without items
 /// is deleted. The entries let the next move tell these writes from those of other clients.
 pub(super) fn write(prefix: &str, id: &str, database: u8, phase: u64) -> Cmd {
-    let mut command = script_of_move!(
-        prefix,
-        id,
-        define_read!(),
-        r"call('select', ARGV[2])
+    let lua = r"call('select', ARGV[2])
         local at, entries, refused = 5, {}, {}
         while at <= #ARGV do
             local name, checksum, old_expiry, entry, kind, expiry, count = unpack(ARGV, at, at + 6)
@@ -347,10 +276,12 @@ pub(super) fn write(prefix: &str, id: &str, database: u8, phase: u64) -> Cmd {
         end
         call('select', 0)
         if call('exists', ARGV[3]) == 1 then call('append', ARGV[3], table.concat(entries)) end
-        return refused"
-    );
-    command.arg(database).arg(ledger_name(prefix, phase)).arg(READING_TOLERANCE_MS);
-    command
+        return refused";
+    script_of_move(prefix, id, &[DEFINE_READ, lua].concat())
+        .arg(database)
+        .arg(ledger_name(prefix, phase))
+        .arg(READING_TOLERANCE_MS)
+        .take()
 }
 
 fn ledger_name(prefix: &str, phase: u64) -> String {
