@@ -143,8 +143,7 @@ impl OtherClients {
     }
 
     async fn list(&mut self, redis: &Upstream) -> Result<(), String> {
-        let mut command = redis::cmd("CLIENT");
-        command.arg("LIST");
+        let command = redis::cmd("CLIENT").arg("LIST").take();
         let list = redis.ask::<String>(0, command, ANSWER_TIMEOUT).await;
         let list = list.map_err(|_| format!("{} does not run CLIENT LIST", redis.name()))?;
         if !list.contains(&format!(" name={CLIENT_NAME} ")) {

@@ -82,9 +82,7 @@ pub fn request_move(
         ),
     };
     let mut connection = connect(address, password).map_err(explain)?;
-    let mut start = redis::cmd(COMMAND);
-    start.arg(request.to_pairs());
-    start.exec(&mut connection).map_err(explain)?;
+    redis::cmd(COMMAND).arg(request.to_pairs()).exec(&mut connection).map_err(explain)?;
     let mut last = String::new();
     loop {
         let line: Option<String> = redis::cmd(COMMAND).query(&mut connection).map_err(explain)?;

@@ -15,6 +15,7 @@ use super::ledger::Ledger;
 use super::summary::Group;
 use super::upstream::{ANSWER_TIMEOUT, is_from_replica};
 use super::{Migration, Side, scripts};
+use crate::execute::slices;
 use crate::refusals::{Effect, Refusal};
 use crate::scripts::ScriptError;
 use crate::server::Shared;
@@ -132,9 +133,7 @@ async fn run_in_redis(
         && is_write_blocked().await
     {
         // The write may have arrived just after the deletion.
-        let mut delete = redis::cmd("DEL");
-        delete.arg(key.name);
-        forward(migration, call, delete).await?;
+        forward(migration, call, redis::cmd("DEL").arg(key.name).take()).await?;
     }
     if let (Some(old_name), Some(Reply::Status("OK") | Reply::Integer(1))) =
         (call.renamed_name(), &reply)
@@ -155,12 +154,8 @@ async fn command_for_redis(shared: &Shared, call: &Call) -> Cmd {
         && script.text.is_none()
         && let Ok(Some(text)) = texts.find(&shared.keyspace, &script.digest).await
     {
-        let mut command = redis::cmd("EVAL");
-        command.arg(&text[..]);
-        for argument in &call.request.arguments()[2..] {
-            command.arg(&argument[..]);
-        }
-        return command;
+        let arguments = slices(&call.request.arguments()[2..]);
+        return redis::cmd("EVAL").arg(&text[..]).arg(arguments).take();
     }
     call.to_redis()
 }
@@ -230,11 +225,7 @@ async fn add_to_ledger(migration: &Migration, call: &Call, phase: u64) {
 
 impl Call {
     fn to_redis(&self) -> Cmd {
-        let mut command = Cmd::new();
-        for argument in self.request.arguments() {
-            command.arg(&argument[..]);
-        }
-        command
+        Cmd::new().arg(slices(self.request.arguments())).take()
     }
 
     /// The error if Redis may have run the command.

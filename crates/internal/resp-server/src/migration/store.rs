@@ -48,8 +48,7 @@ impl Store<'_> {
                 return Ok(used.into_iter().map(|database| (database.into(), None)).collect());
             }
         };
-        let mut command = redis::cmd("INFO");
-        command.arg("keyspace");
+        let command = redis::cmd("INFO").arg("keyspace").take();
         let info: String = redis.ask(0, command, BATCH_TIMEOUT).await?;
         let database = |line: &str| {
             let (database, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
@@ -66,8 +65,7 @@ impl Store<'_> {
     ) -> Result<(u64, Vec<Vec<u8>>), String> {
         match self {
             Self::Redis(redis) => {
-                let mut command = redis::cmd("SCAN");
-                command.arg(cursor).arg("COUNT").arg(BATCH_KEYS);
+                let command = redis::cmd("SCAN").arg(cursor).arg("COUNT").arg(BATCH_KEYS).take();
                 redis.ask(database, command, BATCH_TIMEOUT).await
             }
             Self::Cluster(keys) => {
