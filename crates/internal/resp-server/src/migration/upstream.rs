@@ -18,8 +18,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::stream::{self, Stream};
-use super::{Side, clients, scripts};
+use super::{Side, clients, scripts, stream};
+use crate::listener::Stream;
 
 /// The name of our connections in `CLIENT LIST`.
 pub(super) const CLIENT_NAME: &str = "replica-node";
