@@ -1,10 +1,10 @@
 //! Reads the commands that concern only the connection.
 
 use super::arguments::{Arguments, integer, name};
-use super::{Command, CommandError, ConnectionCommand, Credentials, DATABASES, Parser, Topic};
+use super::{
+    Command, CommandError, ConnectionCommand, Credentials, DATABASES, Parsed, Parser, Topic,
+};
 use crate::Protocol;
-
-type Parsed = Result<Command, CommandError>;
 
 pub(super) fn parser(command: &[u8]) -> Option<Parser> {
     use Command::Connection;

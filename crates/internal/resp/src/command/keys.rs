@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::arguments::{Arguments, integer, name};
 use super::{
-    Command, CommandError, Condition, ExpireIf, Expiry, KeyCommand, KeyspaceCommand, Parser, Scan,
-    SetExpiry, TimeUnit,
+    Command, CommandError, Condition, ExpireIf, Expiry, KeyCommand, KeyspaceCommand, Parsed,
+    Parser, Scan, SetExpiry, TimeUnit,
 };
 use crate::Pattern;
 use TimeUnit::{Milliseconds, Seconds};
@@ -16,8 +16,6 @@ const SCAN_COUNT: usize = 10;
 /// Relative times are added to the clock. Redis refuses a sum that overflows; this margin stands
 /// for the clock, which this crate does not know.
 const AFTER_MS_MAX: i64 = i64::MAX - (1 << 42);
-
-type Parsed = Result<Command, CommandError>;
 
 pub(super) fn parser(command: &[u8]) -> Option<Parser> {
     use Command::{Key, Keyspace};

@@ -302,4 +302,6 @@ impl Command {
 }
 
 /// Reads the arguments of one command.
-type Parser = fn(&mut Arguments) -> Result<Command, CommandError>;
+type Parser = fn(&mut Arguments) -> Parsed;
+
+type Parsed = Result<Command, CommandError>;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use sha1::{Digest as _, Sha1};
 
 use super::arguments::{Arguments, integer};
-use super::{Command, CommandError, KeyCommand, KeyspaceCommand, Parser};
+use super::{Command, CommandError, KeyCommand, KeyspaceCommand, Parsed, Parser};
 
 /// Longest text of a script. The scripts of locks and rate limiters have a few KiB.
 pub const SCRIPT_BYTES_MAX: usize = 128 << 10;
@@ -23,8 +23,6 @@ pub struct Script {
     /// `ARGV`
     pub arguments: Vec<Bytes>,
 }
-
-type Parsed = Result<Command, CommandError>;
 
 pub(super) fn parser(command: &[u8]) -> Option<Parser> {
     let parser: Parser = match command {

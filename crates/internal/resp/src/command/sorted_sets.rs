@@ -7,7 +7,7 @@ use std::ops::{Bound, RangeBounds as _};
 use bytes::Bytes;
 
 use super::arguments::{Arguments, integer, name};
-use super::{Command, CommandError, Condition, KeyCommand, Parser};
+use super::{Command, CommandError, Condition, KeyCommand, Parsed, Parser};
 
 /// A command for one sorted set.
 #[derive(Clone, PartialEq, Eq)]
@@ -116,8 +116,6 @@ impl ScoreRange {
         Ok(Self(bound(min)?, bound(max)?))
     }
 }
-
-type Parsed = Result<Command, CommandError>;
 
 pub(super) fn parser(command: &[u8]) -> Option<Parser> {
     use SortedSetCommand::{Count, Remove, RemoveByScore, Score};
