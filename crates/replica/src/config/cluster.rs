@@ -44,7 +44,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
         Some(BTreeMap::new())
     } else if seeds.is_some() {
         let remedy = "remove one: members are either fixed or discovered through seeds";
-        checker.refuse(SEEDS, not_with_members(remedy));
+        checker.refuse(SEEDS, Fault::not_with(MEMBERS, remedy));
         None
     } else {
         members(checker, &fixed)
@@ -91,10 +91,6 @@ pub(super) fn name(checker: &mut Checker<'_>) -> Option<ClusterName> {
     NAME_DEFAULT.parse().ok()
 }
 
-fn not_with_members(remedy: &'static str) -> Fault {
-    Fault::Contradiction { relation: "cannot be combined with", other: MEMBERS.to_owned(), remedy }
-}
-
 fn seeds(checker: &mut Checker<'_>, texts: &[String]) -> Vec<Address> {
     let mut seeds = Vec::new();
     if texts.len() > SEEDS_MAX {
@@ -130,7 +126,7 @@ fn expect(
     };
     if is_fixed {
         let remedy = "remove it: a node does not wait for fixed members";
-        checker.refuse(EXPECT, not_with_members(remedy));
+        checker.refuse(EXPECT, Fault::not_with(MEMBERS, remedy));
     } else if needs_majority && expect.saturating_mul(2) <= seeds {
         let other = format!("the {seeds} addresses in cluster.seeds");
         let relation = "is not more than half of";

@@ -320,6 +320,10 @@ impl Fault {
     pub(super) fn out_of_bounds(min: impl fmt::Display, max: impl fmt::Display) -> Self {
         Self::OutOfBounds { min: min.to_string(), max: max.to_string() }
     }
+
+    pub(super) fn not_with(other: &str, remedy: &'static str) -> Self {
+        Self::Contradiction { relation: "cannot be combined with", other: other.to_owned(), remedy }
+    }
 }
 
 fn did_you_mean(nearest: Option<&str>) -> String {

@@ -42,12 +42,8 @@ pub(super) fn read(
 ) -> PersistenceSection {
     let dir = checker.optional_path(DIR);
     if dir.is_some() && cluster.is_some_and(|cluster| cluster.members.len() > 1) {
-        let fault = Fault::Contradiction {
-            relation: "cannot be combined with",
-            other: "several cluster.members".to_owned(),
-            remedy: "use cluster.seeds: fixed members do not agree on who ran last",
-        };
-        checker.refuse(DIR, fault);
+        let remedy = "use cluster.seeds: fixed members do not agree on who ran last";
+        checker.refuse(DIR, Fault::not_with("several cluster.members", remedy));
     }
     // No session lives longer.
     let max_age = checker.duration("persistence.max_age", HOUR, SECOND..=30 * 24 * HOUR);

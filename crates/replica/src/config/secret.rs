@@ -81,7 +81,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<Secrets> {
     for key in ["tls.ca", "tls.cert", "tls.key"] {
         if checker.is_set(key) {
             let remedy = "remove one: with a secret, each node issues its own certificate";
-            checker.refuse(key, not_with(SECRET, remedy));
+            checker.refuse(key, Fault::not_with(SECRET, remedy));
         }
     }
     let mut current = current?.into_iter();
@@ -91,10 +91,6 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<Secrets> {
         return None;
     };
     Some(Secrets { first, accepted: current.collect(), retired: retired.unwrap_or_default() })
-}
-
-fn not_with(other: &str, remedy: &'static str) -> Fault {
-    Fault::Contradiction { relation: "cannot be combined with", other: other.to_owned(), remedy }
 }
 
 /// The secrets in `key`, or in the file that `file_key` names.
@@ -119,7 +115,7 @@ fn list(
             checker.accept(file_key, parse_all(words))
         }
         (Some(_), Some(_)) => {
-            checker.refuse(file_key, not_with(key, "remove one"));
+            checker.refuse(file_key, Fault::not_with(key, "remove one"));
             None
         }
     }
