@@ -261,6 +261,7 @@ macro_rules! debug_is_the_message {
     };
 }
 
+debug_is_the_message!(ConfigError);
 debug_is_the_message!(StartError, OpenError, WriteError, ReadError, CommitError, StopError, Error);
 
 #[cfg(feature = "axum")]
