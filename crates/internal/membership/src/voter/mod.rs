@@ -183,7 +183,7 @@ impl Voter {
         let status = raft_status(&raft);
         let Some(leader) = status.leader else { return ProposalResult::NotLeader };
         if status.is_leader {
-            return self.shared.propose_locally(&raft, command.clone(), deadline).await;
+            return self.shared.propose_locally(command.clone(), deadline).await;
         }
         let raft_node = status.voters.get(&leader).or_else(|| status.learners.get(&leader));
         let Some(raft_node) = raft_node else { return ProposalResult::NotLeader };
@@ -305,15 +305,14 @@ impl VoterShared {
     /// Proposes the command here if this voter leads and has a quorum.
     pub(crate) async fn propose_locally(
         &self,
-        raft: &Raft,
         command: MembershipCommand,
         deadline: Instant,
     ) -> ProposalResult {
-        let is_leader = raft.metrics().borrow().state == ServerState::Leader;
+        let is_leader = self.raft.metrics().borrow().state == ServerState::Leader;
         if !is_leader || self.has_lost_quorum() {
             return ProposalResult::NotLeader;
         }
-        let write = self.muting.during(raft.client_write(command));
+        let write = self.muting.during(self.raft.client_write(command));
         let written = tokio::time::timeout_at(deadline, write).await;
         let Ok(result) = written else { return ProposalResult::Unknown };
         // On any error the entry may still be committed: openraft reports the same error for a

@@ -12,7 +12,7 @@ use crate::BoxFuture;
 use crate::raft_types::{CommandResult, Vote};
 use crate::voter::Voter;
 use crate::voter::access::{self};
-use crate::voter::supervisor::Raft;
+use crate::voter::supervisor::VoterShared;
 use crate::wire::{
     self, ProposalResult, RaftRequest, RaftResponse, RequestHeader, RequestRejection,
 };
@@ -55,7 +55,7 @@ impl Voter {
     ) -> BoxFuture<'a, VoterResponse> {
         Box::pin(async move {
             let answer = match self.admit(sender, request) {
-                Ok((raft, request)) => self.serve(&raft, sender, request).await,
+                Ok(request) => self.serve(sender, request).await,
                 Err(rejection) => RaftResponse::Rejected(rejection),
             };
             let is_denied = matches!(
@@ -72,7 +72,7 @@ impl Voter {
         &self,
         sender: &RequestSender,
         request: &[u8],
-    ) -> Result<(Raft, RaftRequest), RequestRejection> {
+    ) -> Result<RaftRequest, RequestRejection> {
         let (header, request) = wire::decode::<(RequestHeader, RaftRequest)>(request)?;
         let ours = self.shared.group;
         if header.group != ours {
@@ -86,10 +86,10 @@ impl Voter {
         if header.to != self.shared.raft_id {
             return Err(RequestRejection::OtherVoter);
         }
-        let raft = self.shared.raft().ok_or(RequestRejection::NotRunning)?;
-        self.check_voter(&raft, header.from, sender, &request)?;
+        self.shared.raft().ok_or(RequestRejection::NotRunning)?;
+        self.check_voter(header.from, sender, &request)?;
         if is_well_formed(header.from, &request) {
-            Ok((raft, request))
+            Ok(request)
         } else {
             Err(RequestRejection::Undecodable)
         }
@@ -99,12 +99,11 @@ impl Voter {
     // Rule voters-decide (V14).
     fn check_voter(
         &self,
-        raft: &Raft,
         from: RaftId,
         sender: &RequestSender,
         request: &RaftRequest,
     ) -> Result<(), RequestRejection> {
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = self.shared.raft.metrics().borrow().clone();
         let known = metrics.membership_config.membership().get_node(&from);
         let known = known
             .map(|raft_node| raft_node.name.clone())
@@ -135,14 +134,9 @@ impl Voter {
         }
     }
 
-    async fn serve(
-        &self,
-        raft: &Raft,
-        sender: &RequestSender,
-        request: RaftRequest,
-    ) -> RaftResponse {
+    async fn serve(&self, sender: &RequestSender, request: RaftRequest) -> RaftResponse {
         let stopped = RaftResponse::Rejected(RequestRejection::NotRunning);
-        let muting = &self.shared.muting;
+        let VoterShared { raft, muting, .. } = &*self.shared;
         match request {
             RaftRequest::Append(rpc) => {
                 muting.during(raft.append_entries(rpc)).await.map_or(stopped, RaftResponse::Append)
@@ -158,11 +152,11 @@ impl Voter {
             RaftRequest::Propose { command, wait_ms } => {
                 let time_limit = Duration::from_millis(wait_ms.min(TIME_LIMIT_MS_MAX));
                 let deadline = Instant::now() + time_limit;
-                match self.check_sender(raft, sender, &command) {
+                match self.check_sender(sender, &command) {
                     Some(proposed) => RaftResponse::Proposed(proposed),
-                    None => RaftResponse::Proposed(
-                        self.shared.propose_locally(raft, command, deadline).await,
-                    ),
+                    None => {
+                        RaftResponse::Proposed(self.shared.propose_locally(command, deadline).await)
+                    }
                 }
             }
         }
@@ -172,11 +166,10 @@ impl Voter {
     /// or this voter does not lead.
     fn check_sender(
         &self,
-        raft: &Raft,
         sender: &RequestSender,
         command: &MembershipCommand,
     ) -> Option<ProposalResult> {
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = self.shared.raft.metrics().borrow().clone();
         if metrics.state != ServerState::Leader {
             return Some(ProposalResult::NotLeader);
         }

@@ -23,7 +23,6 @@ use crate::voter::network::VoterClients;
 use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
-type RaftMetrics = openraft::RaftMetrics<RaftId, RaftNode>;
 
 /// Why a voter did not start.
 #[derive(Debug, thiserror::Error)]
@@ -133,7 +132,7 @@ impl VoterShared {
         Some(self.announced.lock().as_ref()?.voters.get(&voter)?.name.clone())
     }
 
-    fn apply_decision(&self, raft: &Raft, decision: WatchdogDecision) {
+    fn apply_decision(&self, decision: WatchdogDecision) {
         let before = std::mem::replace(&mut *self.decision.lock(), decision);
         if before.lost_quorum != decision.lost_quorum {
             if decision.lost_quorum {
@@ -141,13 +140,13 @@ impl VoterShared {
             } else {
                 tracing::info!("this node no longer waits for a majority of the voters");
             }
-            raft.runtime_config().heartbeat(!decision.lost_quorum);
+            self.raft.runtime_config().heartbeat(!decision.lost_quorum);
         }
         if before.suspend_elections != decision.suspend_elections {
             let replaced = decision.suspend_elections;
             tracing::debug!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
         }
-        raft.runtime_config().elect(!decision.suspend_elections);
+        self.raft.runtime_config().elect(!decision.suspend_elections);
     }
 }
 
@@ -158,21 +157,23 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut watchdog = Watchdog::new(&settings);
     let begin = Instant::now();
-    let mut last_published = RaftActivity::default();
+    // Raft updates its metrics several times a second, unless it is blocked.
+    let mut metrics = shared.raft.metrics();
+    let mut updated = begin;
     loop {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
             _ = ticks.tick() => {}
         }
         let Some(raft) = shared.raft() else { break };
-        let quiet = last_published.quiet_for(&raft);
+        if metrics.has_changed().unwrap_or(false) {
+            metrics.mark_unchanged();
+            updated = Instant::now();
+        }
+        let observation = observation(&shared, updated.elapsed());
         let random_below = |bound: u64| fastrand::u64(..bound.max(1));
-        let decision = watchdog.check(
-            observation(&shared, &raft, quiet),
-            millis(begin.elapsed()),
-            random_below,
-        );
-        shared.apply_decision(&raft, decision);
+        let decision = watchdog.check(observation, millis(begin.elapsed()), random_below);
+        shared.apply_decision(decision);
         if decision.elect {
             tracing::info!(voter = %shared.raft_id, "no leader for too long: starting an election");
             // An error means that Raft stopped; the next tick notices.
@@ -184,25 +185,8 @@ pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool
     }
 }
 
-/// When Raft last updated its metrics. It does so several times a second, unless it is blocked.
-#[derive(Default)]
-struct RaftActivity(Option<(watch::Receiver<RaftMetrics>, Instant)>);
-
-impl RaftActivity {
-    /// Time since the last update.
-    fn quiet_for(&mut self, raft: &Raft) -> Duration {
-        let now = Instant::now();
-        let (last, at) = self.0.get_or_insert_with(|| (raft.metrics(), now));
-        if last.has_changed().unwrap_or(false) {
-            last.mark_unchanged();
-            *at = now;
-        }
-        now.duration_since(*at)
-    }
-}
-
-fn observation(shared: &VoterShared, raft: &Raft, quiet: Duration) -> RaftObservation {
-    let metrics = raft.metrics();
+fn observation(shared: &VoterShared, quiet: Duration) -> RaftObservation {
+    let metrics = shared.raft.metrics();
     let metrics = metrics.borrow();
     let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let voters_index = metrics.membership_config.log_id().map(|log| log.index);
