@@ -49,13 +49,9 @@ impl ProposalClient {
             loop {
                 for (id, raft_node) in voters {
                     let voter_client = self.network.client_for(*id, raft_node.name.clone());
-                    match forward_proposal(&voter_client, command, deadline).await {
-                        ProposalResult::NotLeader => {}
-                        known @ (ProposalResult::Applied(_)
-                        | ProposalResult::Unknown
-                        | ProposalResult::Denied(_)) => {
-                            return result_of(known);
-                        }
+                    let proposed = forward_proposal(&voter_client, command, deadline).await;
+                    if proposed != ProposalResult::NotLeader {
+                        return result_of(proposed);
                     }
                 }
                 if Instant::now() + PAUSE >= deadline {
