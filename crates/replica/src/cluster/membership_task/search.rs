@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use membership_machine::{Answer, LookupError, SearchResults, Wanted};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use transport::{Endpoint, IdentifyError, Obstacle};
 
@@ -55,15 +55,17 @@ pub(super) struct Search {
     found: watch::Receiver<SearchResults>,
     /// The last results that [`next`](Self::next) has returned.
     reported: SearchResults,
-    task: AbortHandle,
+    /// Aborts the search when it is dropped.
+    _task: JoinSet<()>,
 }
 
 impl Search {
     pub(super) fn start(endpoint: Endpoint, seeds: Vec<String>) -> Self {
         let (wanted, to_search) = watch::channel(Wanted::default());
         let (from_search, found) = watch::channel(SearchResults::default());
-        let task = tokio::spawn(search(endpoint, seeds, to_search, from_search));
-        Self { wanted, found, reported: SearchResults::default(), task: task.abort_handle() }
+        let mut task = JoinSet::new();
+        task.spawn(search(endpoint, seeds, to_search, from_search));
+        Self { wanted, found, reported: SearchResults::default(), _task: task }
     }
 
     pub(super) fn set_wanted(&self, wanted: Wanted) {
@@ -84,12 +86,6 @@ impl Search {
             }
         }
         std::future::pending().await
-    }
-}
-
-impl Drop for Search {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
