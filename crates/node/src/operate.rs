@@ -29,6 +29,7 @@ use connection::Operator;
 pub(crate) use drain::drain;
 pub(crate) use members::members;
 pub(crate) use restore::restore;
+use sessions::items;
 pub(crate) use sessions::sessions;
 
 /// Polling interval while a change is in progress.
@@ -37,14 +38,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Where the certificate of an operator is, unless `--as` names another folder.
 const OPERATOR_FOLDER: &str = "operator";
 
-async fn connect(args: &OperateArgs) -> Result<Operator> {
-    Operator::connect(args).await
-}
-
 /// Connects to a voter, because only voters change the cluster: the given node, or a voter that it
 /// knows.
 async fn connect_to_voter(args: &OperateArgs) -> Result<Operator> {
-    let named = connect(args).await?;
+    let named = Operator::connect(args).await?;
     for address in voters_to_try(&ask(&named, &Request::Status).await?) {
         if let Ok(voter) = Operator::connect_at(args, &address).await {
             named.close().await;
@@ -93,12 +90,12 @@ fn is_member(status: &Value) -> bool {
 
 /// Addresses of the voters; empty if the node with this status is one.
 fn voters_to_try(status: &Value) -> Vec<String> {
-    let voters: Vec<&Value> = status["voters"].as_array().into_iter().flatten().collect();
-    if voters.contains(&&status["name"]) {
+    let voters = items(&status["voters"]);
+    if voters.contains(&status["name"]) {
         return Vec::new();
     }
-    let members = status["members"].as_array().into_iter().flatten();
-    let voters = members.filter(|member| voters.contains(&&member["name"]));
+    let members = items(&status["members"]).iter();
+    let voters = members.filter(|member| voters.contains(&member["name"]));
     voters.map(|voter| text(&voter["address"])).collect()
 }
 
@@ -170,7 +167,7 @@ fn run(
 
 /// `status`
 pub(crate) fn status(args: &OperateArgs) -> Result<ExitCode> {
-    run(connect(args), async |operator| {
+    run(Operator::connect(args), async |operator| {
         let status = ask(operator, &Request::Status).await?;
         print_line(&if args.json { status.to_string() } else { status_text(&status) });
         Ok(ExitCode::SUCCESS)
@@ -226,8 +223,7 @@ fn upgrade_text(done: &Value) -> String {
 }
 
 fn comma_list(list: &Value) -> String {
-    let items = list.as_array().into_iter().flatten();
-    items.filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
+    items(list).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }
 
 fn text(value: &Value) -> String {
@@ -261,7 +257,7 @@ fn status_text(status: &Value) -> String {
     if let Value::String(pending) = &status["pending_replication"] {
         lines.push(format!("pending   {pending}"));
     }
-    for difference in status["differing_settings"].as_array().into_iter().flatten() {
+    for difference in items(&status["differing_settings"]) {
         lines.push(format!("differs   {}", text(difference)));
     }
     lines.extend(restore::restore_text(&status["restore"]).map(|it| format!("restore   {it}")));
@@ -273,7 +269,7 @@ fn status_text(status: &Value) -> String {
     if let Value::String(problem) = &status["raft_problem"] {
         lines.push(format!("raft      {problem}"));
     }
-    for refusal in status["resp_refusals"].as_array().into_iter().flatten() {
+    for refusal in items(&status["resp_refusals"]) {
         let [message, count, last] = ["message", "count", "last"].map(|key| text(&refusal[key]));
         lines.push(format!("refused   {message} (count {count}, last at {last})"));
     }
@@ -309,10 +305,8 @@ fn members_table(status: &Value) -> String {
         "{:<12} {:<24} {:<10} REACHABLE LOG RELEASE {:<16} LAG\n",
         "MEMBER", "ADDRESS", "ZONE", "MEMORY"
     );
-    let peers = status["peers"].as_array().into_iter().flatten();
-    let peers: Vec<&Value> = peers.collect();
-    for member in status["members"].as_array().into_iter().flatten() {
-        let peer = peers.iter().find(|peer| peer["name"] == member["name"]);
+    for member in items(&status["members"]) {
+        let peer = items(&status["peers"]).iter().find(|peer| peer["name"] == member["name"]);
         let is_own = member["name"] == status["name"];
         let reachable = match peer {
             _ if is_own => "self",

@@ -8,7 +8,7 @@ use replica::operate::{Request, read_answer};
 use serde_json::Value;
 use transport::{DownReason, OperatorError, RequestRejection};
 
-use super::{Operator, POLL_INTERVAL, ask, connect, run, text};
+use super::{Operator, POLL_INTERVAL, ask, items, run, text};
 use crate::cli::DrainArgs;
 use crate::{Result, print_line};
 
@@ -17,7 +17,7 @@ const TRANSITION_WAIT: Duration = Duration::from_secs(60);
 
 /// `drain`
 pub(crate) fn drain(args: &DrainArgs) -> Result<ExitCode> {
-    run(connect(&args.operate), async |operator| {
+    run(Operator::connect(&args.operate), async |operator| {
         let node = operator.node();
         let status = ask(operator, &Request::Status).await?;
         if args.check {
@@ -123,5 +123,5 @@ fn loss(status: &Value) -> Option<String> {
 }
 
 fn has_successor(status: &Value) -> bool {
-    status["peers"].as_array().into_iter().flatten().any(|peer| peer["reachable"] == true)
+    items(&status["peers"]).iter().any(|peer| peer["reachable"] == true)
 }

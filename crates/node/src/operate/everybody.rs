@@ -8,7 +8,7 @@ use replica::operate::{EndedEverybody, Everybody, PortKeys, Request};
 use serde_json::json;
 
 use super::sessions::{addresses, ask_each, print};
-use super::{Operator, ask, connect, run, text};
+use super::{Operator, ask, run, text};
 use crate::Result;
 use crate::cli::{EverybodyArgs, OperateArgs};
 
@@ -21,7 +21,7 @@ pub(super) fn end_everybody(args: &OperateArgs, command: &EverybodyArgs) -> Resu
     if !command.yes {
         // On a connection of its own: a node disconnects an operator who is slow to answer.
         let mut effect = String::new();
-        run(connect(args), async |operator| {
+        run(Operator::connect(args), async |operator| {
             effect = describe_effect(operator, keys).await?;
             Ok(ExitCode::SUCCESS)
         })?;
@@ -80,7 +80,7 @@ fn is_confirmed(input: impl BufRead) -> bool {
 /// Connects to a node with a Redis port, if there is one. Only such a node knows `resp.final`, and
 /// whether a Redis has the keys.
 async fn connect_to_port(args: &OperateArgs, keys: PortKeys) -> Result<Operator> {
-    let named = connect(args).await?;
+    let named = Operator::connect(args).await?;
     match other_node_with_port(args, &named, keys).await {
         Ok(None) => Ok(named),
         Ok(Some(address)) => {

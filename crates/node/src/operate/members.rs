@@ -9,7 +9,7 @@ use replica::operate::Request;
 use serde_json::Value;
 
 use super::{
-    Operator, ask, await_status, comma_list, connect, connect_to_voter, is_member, members_table,
+    Operator, ask, await_status, comma_list, connect_to_voter, is_member, items, members_table,
     run, text,
 };
 use crate::cli::{MembersCommand, OperateArgs};
@@ -24,7 +24,7 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
     let open = async {
         match command {
             Some(MembersCommand::Remove { .. }) => connect_to_voter(args).await,
-            Some(MembersCommand::Recover { .. }) | None => connect(args).await,
+            Some(MembersCommand::Recover { .. }) | None => Operator::connect(args).await,
         }
     };
     run(open, async |operator| {
@@ -61,8 +61,8 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
 /// node, because each one keeps its own list of lost nodes.
 async fn remove(args: &OperateArgs, voter: &Operator, node: &str, accept_loss: bool) -> Result<()> {
     let mut status = ask(voter, &Request::Status).await?;
-    let member =
-        members_in(&status).find(|it| it["name"] == node || it["address"] == node).cloned();
+    let mut members = items(&status["members"]).iter();
+    let member = members.find(|it| it["name"] == node || it["address"] == node).cloned();
     let mut addresses = BTreeSet::new();
     if let Some(member) = &member {
         let request = Request::Remove { name: text(&member["name"]), accept_loss };
@@ -74,7 +74,7 @@ async fn remove(args: &OperateArgs, voter: &Operator, node: &str, accept_loss: b
 
     let mut problems = Vec::new();
     let mut others = Vec::new();
-    let peers = members_in(&status).filter(|peer| peer["name"] != status["name"]);
+    let peers = items(&status["members"]).iter().filter(|peer| peer["name"] != status["name"]);
     for visited in join_all(peers.map(|peer| visit(args, peer, status["epoch"].as_u64()))).await {
         match visited {
             Ok((other, its_status)) => {
@@ -140,8 +140,4 @@ async fn await_epoch(member: &Operator, epoch: Option<u64>) -> Result<Value> {
     let unfinished = "a member has not adopted the latest list of members";
     await_status(member, ADOPTION_WAIT, unfinished, |status| status["epoch"].as_u64() >= epoch)
         .await
-}
-
-fn members_in(status: &Value) -> impl Iterator<Item = &Value> {
-    status["members"].as_array().into_iter().flatten()
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 use replica::operate::Request;
 use serde_json::Value;
 
-use super::{ask, await_status, comma_list, connect, is_member, run, text};
+use super::{Operator, ask, await_status, comma_list, is_member, run, text};
 use crate::cli::RestoreArgs;
 use crate::{Result, print_line};
 
 /// `restore`
 pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
-    run(connect(&args.operate), async |operator| {
+    run(Operator::connect(&args.operate), async |operator| {
         let mut status = ask(operator, &Request::Status).await?;
         // Until the node has found the others, all their logs seem to be missing.
         if !is_member(&status) {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use transport::{Limits, OperatorIdentity};
 
-use super::{Operator, ask, connect, everybody, identity, keys, run, text};
+use super::{Operator, ask, everybody, identity, keys, run, text};
 use crate::cli::{OperateArgs, SessionsCommand, UserArgs};
 use crate::{Result, print_line};
 
@@ -30,7 +30,7 @@ pub(crate) fn sessions(args: &OperateArgs, command: &SessionsCommand) -> Result<
     let has_input =
         matches!(command, SessionsCommand::Explain | SessionsCommand::Ended { user: None, .. });
     let cookies = if has_input { read_input()? } else { String::new() };
-    run(connect(args), async |operator| {
+    run(Operator::connect(args), async |operator| {
         match command {
             SessionsCommand::List(UserArgs { keys: Some(prefix), .. }) => {
                 keys::list(args, operator, prefix).await?;
