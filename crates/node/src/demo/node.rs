@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -37,24 +37,13 @@ pub(super) enum Phase {
 }
 
 /// An action of the user on a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum Action {
     Kill,
     Pause,
     Resume,
     Restart,
-}
-
-impl Action {
-    pub(super) fn parse(word: &str) -> Option<Self> {
-        match word {
-            "kill" => Some(Self::Kill),
-            "pause" => Some(Self::Pause),
-            "resume" => Some(Self::Resume),
-            "restart" => Some(Self::Restart),
-            _ => None,
-        }
-    }
 }
 
 /// A node and its process.

@@ -105,7 +105,7 @@ async fn act(
         return (StatusCode::FORBIDDEN, refusal).into_response();
     }
     let node = state.fleet.nodes.iter().find(|node| node.name() == name);
-    let (Some(node), Some(action)) = (node, Action::parse(&action)) else {
+    let (Some(node), Ok(action)) = (node, serde_json::from_value::<Action>(action.into())) else {
         return (StatusCode::NOT_FOUND, "there is no such node or action\n").into_response();
     };
     match node.act(action) {
