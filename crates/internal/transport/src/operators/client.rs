@@ -125,7 +125,6 @@ pub enum OperatorError {
 pub struct Operator {
     endpoint: quinn::Endpoint,
     connection: Connection,
-    address: SocketAddr,
     node: NodeName,
     /// Timeout for an answer.
     answer_timeout: Duration,
@@ -196,17 +195,12 @@ impl Operator {
         let (connection, node) = attempt.map_err(|error| OperatorError::of(address, error))?;
         // The node reports a missed deadline before this timeout.
         let answer_timeout = limits.operator_deadline + limits.operator_deadline / 4;
-        Ok(Self { endpoint, connection, address, node, answer_timeout })
+        Ok(Self { endpoint, connection, node, answer_timeout })
     }
 
     /// Name of the connected node, from its certificate.
     pub fn node(&self) -> &NodeName {
         &self.node
-    }
-
-    /// Address of the connected node.
-    pub fn address(&self) -> SocketAddr {
-        self.address
     }
 
     /// Sends a request and waits for the answer, a little longer than

@@ -19,7 +19,6 @@ use crate::support::{Cluster, TIME_LIMIT, limits, until};
 async fn an_operator_asks_and_the_program_answers() {
     let (node, mut operators, operator) = connected().await;
     assert_eq!(operator.node(), &node.name);
-    assert_eq!(operator.address(), node.address());
     let longest = Bytes::from(vec![7; OPERATOR_REQUEST_BYTES_MAX]);
     let longest_answer = Bytes::from(vec![9; OPERATOR_ANSWER_BYTES_MAX]);
     for (request, answer) in [
