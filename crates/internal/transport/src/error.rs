@@ -85,7 +85,7 @@ pub(crate) enum AttemptError {
     #[error("no answer on UDP {0}")]
     NoAnswer(SocketAddr),
     #[error("it was refused: {0}")]
-    Refused(Refusal),
+    Refused(#[from] Refusal),
     #[error("another process runs as {peer}, at {linked}")]
     NameInUse { peer: NodeName, linked: SocketAddr, refused: SocketAddr },
     #[error("{}", connection_error_text(.0))]
@@ -196,12 +196,6 @@ fn connection_error_text(error: &ConnectionError) -> String {
     }
     let refused = |reason| format!("{REFUSED_BY_PEER}: {reason}");
     peer_reason_text(error).map_or_else(|| error.to_string(), refused)
-}
-
-impl From<Refusal> for AttemptError {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
-    }
 }
 
 impl From<WriteError> for AttemptError {
