@@ -44,15 +44,11 @@ struct LatestEnds {
 }
 
 struct Entry {
-    key: SessionKey,
+    end: FoundEnd,
     /// The hash of the name of the user or key.
     name: u64,
     /// For a key: the hash of the end of its name, which its cookie usually has too.
     name_end: u64,
-    began: Time,
-    ended: Time,
-    kind: EndKind,
-    cause: EndCause,
 }
 
 /// The sessions whose ends an operator asks for.
@@ -69,6 +65,7 @@ pub(crate) enum EndQuery {
 }
 
 /// An end that matches a query.
+#[derive(Clone, Copy)]
 pub(crate) struct FoundEnd {
     pub(crate) key: SessionKey,
     pub(crate) kind: EndKind,
@@ -121,11 +118,12 @@ impl EndHistory {
                 latest.dropped_until = latest.dropped_until.max(Some(ended));
                 return;
             }
-            let dropped = latest.entries.pop_front().map(|oldest| oldest.ended);
+            let dropped = latest.entries.pop_front().map(|oldest| oldest.end.ended);
             latest.dropped_until = latest.dropped_until.max(dropped);
         }
         let began = end.session.header.created.hlc.time();
-        latest.entries.push_back(Entry { key: end.key, name, name_end, began, ended, kind, cause });
+        let end = FoundEnd { key: end.key, kind, cause, began, ended };
+        latest.entries.push_back(Entry { end, name, name_end });
     }
 
     /// Adds the counts of this shard, also those that are 0.
@@ -155,10 +153,10 @@ impl EndHistory {
                 (self.entries_named(sessions, key_names, key_ids), live.collect())
             }
         };
-        for &Entry { key, began, ended, kind, cause, .. } in entries {
+        for &Entry { end, .. } in entries {
             // A copy that has timed out here returns if the session was used beyond a partition.
-            if store.session(key).is_none() {
-                found.ends.push(FoundEnd { key, kind, cause, began, ended });
+            if store.session(end.key).is_none() {
+                found.ends.push(end);
             }
         }
         for (key, session) in live {
@@ -189,9 +187,9 @@ impl EndHistory {
         let ids: BTreeSet<u64> = key_ids.iter().map(|it| self.hash_end(it.as_bytes())).collect();
         let mut entries = Vec::new();
         for entry in self.of_users.entries.iter().chain(&self.of_keys.entries) {
-            let is_named_key = entry.kind == EndKind::Key
+            let is_named_key = entry.end.kind == EndKind::Key
                 && (names.contains(&entry.name) || ids.contains(&entry.name_end));
-            if is_named_key || sessions.contains(&entry.key) {
+            if is_named_key || sessions.contains(&entry.end.key) {
                 entries.push(entry);
             }
         }
