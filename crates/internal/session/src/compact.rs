@@ -18,6 +18,7 @@ use std::borrow::Cow;
 use crate::attribute_ref::{AttributeRef, COUNTER, REGISTER, SET, ValueRef};
 use crate::name::check as check_name;
 use crate::packing::NO_BASE;
+use crate::set::Parts;
 use crate::{
     AttributeKind, AttributeMap, Delta, DeltaBody, EndReason, HybridTime, Incarnation, OrSet,
     PnCounter, SessionFragment, SessionHeader, SessionKey, Time, Timestamp, Tombstone, UserName,
@@ -317,7 +318,7 @@ impl<'a> Reader<'a> {
     fn set(&mut self) -> Option<OrSet> {
         let elements =
             self.list(|reader| Some((reader.slice()?.into(), reader.list(Self::timestamp)?)))?;
-        OrSet::from_parts(elements, self.version()?).ok()
+        OrSet::try_from(Parts { elements, changed: self.version()? }).ok()
     }
 }
 

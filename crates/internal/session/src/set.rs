@@ -21,26 +21,17 @@ pub struct OrSet {
     changed: VersionVector,
 }
 
+/// A set that a peer has sent.
 #[derive(Deserialize)]
-struct Parts {
-    elements: Vec<(EncodedValue, Vec<Timestamp>)>,
-    changed: VersionVector,
+pub(crate) struct Parts {
+    pub(crate) elements: Vec<(EncodedValue, Vec<Timestamp>)>,
+    pub(crate) changed: VersionVector,
 }
 
 impl TryFrom<Parts> for OrSet {
     type Error = UnsortedEntries;
 
-    fn try_from(parts: Parts) -> Result<Self, UnsortedEntries> {
-        Self::from_parts(parts.elements, parts.changed)
-    }
-}
-
-impl OrSet {
-    /// A set that a peer has sent.
-    pub(crate) fn from_parts(
-        elements: Vec<(EncodedValue, Vec<Timestamp>)>,
-        changed: VersionVector,
-    ) -> Result<Self, UnsortedEntries> {
+    fn try_from(Parts { elements, changed }: Parts) -> Result<Self, UnsortedEntries> {
         let sorted = |stamps: &[Timestamp]| {
             !stamps.is_empty() && stamps.windows(2).all(|pair| pair[0] < pair[1])
         };
@@ -48,7 +39,9 @@ impl OrSet {
             && elements.iter().all(|(_, stamps)| sorted(stamps));
         if ordered { Ok(Self { elements, changed }) } else { Err(UnsortedEntries) }
     }
+}
 
+impl OrSet {
     /// The last change of each writer.
     pub(crate) const fn changed(&self) -> &VersionVector {
         &self.changed

@@ -43,7 +43,7 @@ fn content() -> impl Strategy<Value = AttributeValue> {
     };
     let set = |(elements, changed): (BTreeMap<_, BTreeSet<_>>, _)| {
         let elements = elements.into_iter().map(|(it, dots)| (it, Vec::from_iter(dots))).collect();
-        AttributeValue::Set(OrSet::from_parts(elements, changed).unwrap())
+        AttributeValue::Set(OrSet::try_from(Parts { elements, changed }).unwrap())
     };
     prop_oneof![
         Just(AttributeValue::Absent),
