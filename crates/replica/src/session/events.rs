@@ -62,29 +62,21 @@ impl SessionEvent {
         };
         format!("{}-{kind}", self.session)
     }
-}
 
-/// An event, for the application that it concerns.
-struct AddressedEvent {
-    event: SessionEvent,
-    /// `None` if it is unknown.
-    namespace: Option<Namespace>,
-}
-
-impl AddressedEvent {
-    fn of(report: Report) -> Self {
+    /// `None` if the session is known to belong to another namespace.
+    fn of(report: Report, own: &Namespace) -> Option<Self> {
         match report {
-            Report::Changed(event) => Self::of_change(event),
-            Report::Lost { key, namespace } => {
+            Report::Changed(event) => Self::of_change(event, own),
+            Report::Lost { namespace, .. } if namespace != own.name() => None,
+            Report::Lost { key, .. } => {
                 let session = SessionHandle(key);
                 let kind = SessionEventKind::Lost;
-                let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
-                Self { event, namespace: Some(Namespace::of(Some(namespace.as_bytes()))) }
+                Some(Self { session, kind, user: None, is_refresh_token: false })
             }
         }
     }
 
-    fn of_change(event: protocol::SessionEvent) -> Self {
+    fn of_change(event: protocol::SessionEvent, own: &Namespace) -> Option<Self> {
         let kind = match event.change {
             protocol::SessionChange::Created => match &event.details {
                 Some(details) if details.is_renewal => SessionEventKind::Renewed,
@@ -98,14 +90,13 @@ impl AddressedEvent {
         };
         let session = SessionHandle(event.key);
         let Some(details) = event.details else {
-            let event = SessionEvent { session, kind, user: None, is_refresh_token: false };
-            return Self { event, namespace: None };
+            return Some(Self { session, kind, user: None, is_refresh_token: false });
         };
+        if Namespace::of(details.namespace.as_ref().map(EncodedValue::bytes)) != *own {
+            return None;
+        }
         let user = details.user.map(without_namespace);
-        let is_refresh_token = details.is_refresh_token;
-        let register = details.namespace.as_ref().map(EncodedValue::bytes);
-        let event = SessionEvent { session, kind, user, is_refresh_token };
-        Self { event, namespace: Some(Namespace::of(register)) }
+        Some(Self { session, kind, user, is_refresh_token: details.is_refresh_token })
     }
 }
 
@@ -127,9 +118,10 @@ impl SessionEvents {
     /// dropped, which is logged.
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
-            match self.reports.recv().await.map(AddressedEvent::of) {
-                Ok(AddressedEvent { namespace: Some(other), .. }) if other != self.namespace => {}
-                Ok(AddressedEvent { event, .. }) => return Some(event),
+            let received = self.reports.recv().await;
+            match received.map(|report| SessionEvent::of(report, &self.namespace)) {
+                Ok(None) => {}
+                Ok(Some(event)) => return Some(event),
                 Err(RecvError::Lagged(missed)) => {
                     tracing::error!("{missed} session events were dropped: handle them faster");
                 }
