@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::cluster::driver::END_ORIGIN;
+use crate::cluster::membership_task::MembershipHandle;
 use crate::persistence::RestoreStatus;
 use crate::replica::{Replica, Shared};
 pub use audit::Change;
@@ -153,10 +154,9 @@ impl Replica {
                 let incarnation = incarnation.ok_or_else(|| format!("{name} is not a member"))?;
                 self.decide(MembershipCommand::Remove { incarnation, accept_loss }).await
             }
-            Request::Forget { address } => match &self.shared.membership {
-                Some(membership) => Ok(json!({ "forgotten": membership.forget(address).await? })),
-                None => Err(FIXED.to_owned()),
-            },
+            Request::Forget { address } => {
+                Ok(json!({ "forgotten": self.membership()?.forget(address).await? }))
+            }
             Request::Upgrade => {
                 let view = self.shared.driver.peers.cluster().view.clone();
                 let version = view.possible_protocol();
@@ -167,12 +167,7 @@ impl Replica {
                 let behind: Vec<String> = behind.map(|member| member.name.to_string()).collect();
                 Ok(json!({ "protocol": version, "was": view.protocol, "behind": behind }))
             }
-            Request::Recover => match &self.shared.membership {
-                Some(membership) => {
-                    membership.recover().await.map(|kept| json!({ "members": kept }))
-                }
-                None => Err(FIXED.to_owned()),
-            },
+            Request::Recover => Ok(json!({ "members": self.membership()?.recover().await? })),
             Request::Restore => Ok(json!(self.restore_without_missing_logs().await?)),
         }
     }
@@ -218,8 +213,7 @@ impl Replica {
     }
 
     async fn decide(&self, command: MembershipCommand) -> Answer {
-        let Some(membership) = &self.shared.membership else { return Err(FIXED.to_owned()) };
-        match membership.propose(command).await {
+        match self.membership()?.propose(command).await {
             Ok(epoch) => Ok(json!({ "epoch": epoch })),
             Err(ProposeError::Refused { why: CommandError::NoChange, .. }) => {
                 Ok(json!({ "epoch": null }))
@@ -238,9 +232,12 @@ impl Replica {
             Err(error) => Err(error.to_string()),
         }
     }
-}
 
-const FIXED: &str = "the members of this cluster are fixed by its configuration";
+    fn membership(&self) -> Result<&MembershipHandle, &'static str> {
+        let fixed = "the members of this cluster are fixed by its configuration";
+        self.shared.membership.as_ref().ok_or(fixed)
+    }
+}
 
 #[cfg(test)]
 mod tests {
