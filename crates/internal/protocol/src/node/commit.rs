@@ -112,14 +112,9 @@ impl Node {
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {
                 self.execute_locally(requester, &commit, now);
             }
-            (OpenOutcome::Unavailable(reason), _) => {
-                self.answer(requester, CommitOutcome::Unavailable(*reason));
-            }
+            (OpenOutcome::Unavailable(reason), _) => self.refuse(requester, *reason),
             (OpenOutcome::Session { .. }, _) => {
-                self.answer(
-                    requester,
-                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
-                );
+                self.refuse(requester, UnavailableReason::NoCoordinator);
             }
             (OpenOutcome::Ended(_) | OpenOutcome::NotFound, _) => {
                 self.answer(requester, CommitOutcome::Gone);
@@ -131,10 +126,7 @@ impl Node {
         match (&commit.lifecycle, commit.lifecycle.header()) {
             (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
             _ if lacks_other_owner(&self.cluster, &self.options, commit) => {
-                self.answer(
-                    requester,
-                    CommitOutcome::Unavailable(UnavailableReason::NoSecondOwner),
-                );
+                self.refuse(requester, UnavailableReason::NoSecondOwner);
             }
             (_, Some(header)) if self.store.get(commit.key).is_none() => {
                 self.create(requester, commit, header.clone(), now);
@@ -157,10 +149,7 @@ impl Node {
             return self.answer(requester, CommitOutcome::Full);
         }
         if !may_begin(&header, now) {
-            return self.answer(
-                requester,
-                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
-            );
+            return self.refuse(requester, UnavailableReason::SkewedTimestamps);
         }
         self.clock.observe(&header.created.into());
         let mut session = Session::new(header);
@@ -269,10 +258,7 @@ impl Node {
                     && (self.memory.has_many_tombstones(&self.store)
                         || !self.unproven_ends.admit(now))
                 {
-                    return self.answer(
-                        requester,
-                        CommitOutcome::Unavailable(UnavailableReason::UnprovenLogouts),
-                    );
+                    return self.refuse(requester, UnavailableReason::UnprovenLogouts);
                 }
                 // The tombstone outlives every possible session.
                 let deadline = now.plus(ABSOLUTE_TIMEOUT_MS_MAX);
@@ -316,10 +302,7 @@ impl Node {
         let earlier_ends = self.ends.len();
         if self.apply_local_write(delta, before, now) == ApplyOutcome::FromFuture {
             // This clock was ahead, and its stamps still are. Another owner may write.
-            return self.answer(
-                requester,
-                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
-            );
+            return self.refuse(requester, UnavailableReason::SkewedTimestamps);
         }
         if matches!(target, Target::End(_)) {
             self.ends.claim(earlier_ends, commit);
@@ -378,6 +361,11 @@ impl Node {
             self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))
         };
         self.answer_all(done);
+    }
+
+    /// Answers a commit that this node cannot execute now.
+    pub(super) fn refuse(&mut self, requester: Requester, reason: UnavailableReason) {
+        self.answer(requester, CommitOutcome::Unavailable(reason));
     }
 
     pub(super) fn answer(&mut self, requester: Requester, outcome: CommitOutcome) {

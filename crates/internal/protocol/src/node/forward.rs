@@ -44,12 +44,7 @@ impl Node {
                 }
                 self.advance_forward(number, now);
             }
-            None => {
-                self.answer(
-                    Requester::Local(ticket),
-                    CommitOutcome::Unavailable(UnavailableReason::Overloaded),
-                );
-            }
+            None => self.refuse(Requester::Local(ticket), UnavailableReason::Overloaded),
         }
     }
 
@@ -89,16 +84,10 @@ impl Node {
             return;
         }
         if outgoing.is_too_late(now) {
-            return self.finish_forward(
-                number,
-                CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
-            );
+            return self.refuse_forward(number, UnavailableReason::NoCoordinator);
         }
         if self.is_creation_refused_everywhere(&outgoing.commit, now) {
-            return self.finish_forward(
-                number,
-                CommitOutcome::Unavailable(UnavailableReason::SkewedTimestamps),
-            );
+            return self.refuse_forward(number, UnavailableReason::SkewedTimestamps);
         }
         match next_coordinator(&self.cluster, &self.options, &self.outbox, outgoing, now) {
             Some(next) if next == self.cluster.local => {
@@ -182,10 +171,7 @@ impl Node {
                 }
                 return;
             }
-            self.finish_forward(
-                number,
-                CommitOutcome::Unavailable(UnavailableReason::SilentMember),
-            );
+            self.refuse_forward(number, UnavailableReason::SilentMember);
         }
     }
 
@@ -224,6 +210,10 @@ impl Node {
         if let Some(outgoing) = self.forwarded_commits.remove(number) {
             self.answer(Requester::Local(outgoing.ticket), outcome);
         }
+    }
+
+    fn refuse_forward(&mut self, number: u64, reason: UnavailableReason) {
+        self.finish_forward(number, CommitOutcome::Unavailable(reason));
     }
 
     pub(super) fn handle_forwarded(
@@ -293,10 +283,7 @@ impl Node {
             // sender asks again, or its request times out.
             ForwardState::Dropped => self.counters.answers_dropped += 1,
             ForwardState::New if !self.cluster.can_coordinate(commit.key) => {
-                self.answer(
-                    Requester::Peer(from, request),
-                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
-                );
+                self.refuse(Requester::Peer(from, request), UnavailableReason::NoCoordinator);
             }
             ForwardState::New => {
                 self.observe(&commit.context, now);

@@ -6,7 +6,7 @@ use super::Node;
 use crate::cluster::{Cluster, ViewChange};
 use crate::commit::{PendingCommits, Quorum, Requester, UnprovenEnds};
 use crate::counters::Counters;
-use crate::event::{CommitOutcome, Event};
+use crate::event::Event;
 use crate::lanes::Lanes;
 use crate::membership::{Placement, View};
 use crate::memory::Memory;
@@ -92,10 +92,7 @@ impl Node {
         self.answer_all(written);
         for peer in Vec::from_iter(self.cluster.peers()) {
             for request in self.pending_reads.forget(peer) {
-                self.answer(
-                    Requester::Peer(peer, request),
-                    CommitOutcome::Unavailable(UnavailableReason::Joining),
-                );
+                self.refuse(Requester::Peer(peer, request), UnavailableReason::Joining);
             }
         }
         debug_assert_eq!(self.pending_commits.len(), 0, "no executed commit outlasts a removal");

@@ -65,12 +65,7 @@ impl Node {
                 self.answer_list(requester, commit.key, now);
             }
             Requester::Local(ticket) => self.forward(ticket, commit, read.deadline, now),
-            Requester::Peer(..) => {
-                self.answer(
-                    requester,
-                    CommitOutcome::Unavailable(UnavailableReason::NoCoordinator),
-                );
-            }
+            Requester::Peer(..) => self.refuse(requester, UnavailableReason::NoCoordinator),
         }
     }
 
