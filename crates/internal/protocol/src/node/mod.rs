@@ -28,7 +28,7 @@ mod users;
 
 use std::collections::VecDeque;
 
-use session::{HybridClock, Incarnation, SessionKey, Time, VersionToken};
+use session::{HybridClock, Incarnation, Time};
 
 pub use self::getters::Lag;
 use crate::cluster::Cluster;
@@ -308,19 +308,6 @@ impl Node {
     }
 
     // --- commands ---
-
-    /// Opens the session `key` for a request that has seen `token`. [`Event::Opened`] answers, at
-    /// once or by `deadline`.
-    pub fn open(
-        &mut self,
-        ticket: Ticket,
-        key: SessionKey,
-        token: Option<VersionToken>,
-        deadline: Time,
-        now: Time,
-    ) {
-        self.start_open(ticket, key, token, deadline, now);
-    }
 
     /// Executes the edits of one request, here or at another owner. [`Event::Committed`] answers,
     /// at the latest by `deadline` plus the timeout for acknowledgements.

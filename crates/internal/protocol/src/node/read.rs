@@ -33,7 +33,9 @@ impl Node {
         );
     }
 
-    pub(super) fn start_open(
+    /// Opens the session `key` for a request that has seen `token`. [`Event::Opened`] answers, at
+    /// once or by `deadline`.
+    pub fn open(
         &mut self,
         ticket: Ticket,
         key: SessionKey,
