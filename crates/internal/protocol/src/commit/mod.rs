@@ -30,26 +30,25 @@ pub(crate) use required::{lacks_other_owner, required_level};
 /// Suspected owners and slots that wait for a comparison do not count, nor, for a write, an owner
 /// that has stopped answering. An end waits longer, because its user wants to be sure. A commit that
 /// would fail waits for any owner to return (rule C2).
-pub(crate) fn may_still_acknowledge<'a>(
-    cluster: &'a Cluster,
-    outbox: &'a Outbox,
-
+pub(crate) fn may_still_acknowledge(
+    cluster: &Cluster,
+    outbox: &Outbox,
+    key: SessionKey,
+    pending_commit: &PendingCommit,
     now: Time,
-) -> impl Fn(SessionKey, &PendingCommit) -> bool + 'a {
+) -> bool {
     let quorum = Quorum::of(cluster);
-    move |key, pending_commit| {
-        let got = pending_commit.acknowledged_by();
-        let is_end = matches!(pending_commit.target, Target::End(_));
-        let able = |owner: Incarnation| {
-            let last_received = cluster.last_received(owner).unwrap_or_default();
-            let peer = outbox.peer(owner).filter(|peer| peer.can_acknowledge(key));
-            peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
-        };
-        let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
-        got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
-            || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
-            || pending_commit.lacks_required_acks(key, quorum)
-    }
+    let got = pending_commit.acknowledged_by();
+    let is_end = matches!(pending_commit.target, Target::End(_));
+    let able = |owner: Incarnation| {
+        let last_received = cluster.last_received(owner).unwrap_or_default();
+        let peer = outbox.peer(owner).filter(|peer| peer.can_acknowledge(key));
+        peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
+    };
+    let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
+    got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
+        || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
+        || pending_commit.lacks_required_acks(key, quorum)
 }
 
 /// Limits for edits to a session that may grow by `left` bytes.

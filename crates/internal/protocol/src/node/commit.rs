@@ -356,10 +356,9 @@ impl Node {
     // Rule ack-level (C1).
     pub(super) fn answer_hopeless(&mut self, key: SessionKey, now: Time) {
         let quorum = Quorum::of(&self.cluster);
-        let done = {
-            let able = may_still_acknowledge(&self.cluster, &self.outbox, now);
-            self.pending_commits.give_up(key, quorum, |pending_commit| !able(key, pending_commit))
-        };
+        let done = self.pending_commits.give_up(key, quorum, |pending_commit| {
+            !may_still_acknowledge(&self.cluster, &self.outbox, key, pending_commit, now)
+        });
         self.answer_all(done);
     }
 
@@ -394,11 +393,9 @@ impl Node {
     pub(super) fn tick_pending_commits(&mut self, now: Time) {
         self.release_sign_ins(now);
         let quorum = Quorum::of(&self.cluster);
-        let done = {
-            let able = may_still_acknowledge(&self.cluster, &self.outbox, now);
-            self.pending_commits
-                .expire(now, quorum, |key, pending_commit| !able(key, pending_commit))
-        };
+        let done = self.pending_commits.expire(now, quorum, |key, pending_commit| {
+            !may_still_acknowledge(&self.cluster, &self.outbox, key, pending_commit, now)
+        });
         self.answer_all(done);
     }
 }
