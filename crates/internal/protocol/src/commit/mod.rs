@@ -10,8 +10,8 @@ mod quorum;
 mod required;
 
 use session::{
-    Delta, DeltaBody, EditError, HybridClock, Incarnation, Session, SessionFragment, SessionHeader,
-    SessionKey, SessionLimits, Time,
+    Delta, DeltaBody, EditError, HybridClock, Incarnation, Session, SessionHeader, SessionKey,
+    SessionLimits, Time,
 };
 
 use crate::cluster::Cluster;
@@ -90,14 +90,9 @@ pub(crate) fn may_begin(header: &SessionHeader, now: Time) -> bool {
 }
 
 /// The delta with `now` as the last access.
-pub(crate) fn touched(delta: Delta, now: Time) -> Delta {
-    let Delta { key, body } = delta;
-    let body = match body {
-        DeltaBody::Fragment(change) => DeltaBody::Fragment(SessionFragment {
-            last_access: change.last_access.max(now),
-            ..change
-        }),
-        DeltaBody::End(tombstone) => DeltaBody::End(tombstone),
-    };
-    Delta { key, body }
+pub(crate) fn touched(mut delta: Delta, now: Time) -> Delta {
+    if let DeltaBody::Fragment(change) = &mut delta.body {
+        change.last_access = change.last_access.max(now);
+    }
+    delta
 }
