@@ -109,7 +109,7 @@ impl OutgoingCommit {
 }
 
 /// State of a commit that a peer forwarded.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(crate) enum ForwardState {
     /// It is new, and counts as in progress from now on.
     New,
@@ -126,9 +126,9 @@ pub(crate) enum ForwardState {
 struct IncomingCommit {
     /// When the sender stops waiting.
     deadline: Time,
-    /// `Some` once answered. Refusals are remembered too: by then the sender may have asked another
-    /// node, and a late copy of the same message must not be executed here.
-    answer: Option<Option<CommitOutcome>>,
+    /// In progress or answered. Refusals are remembered too: by then the sender may have asked
+    /// another node, and a late copy of the same message must not be executed here.
+    state: ForwardState,
 }
 
 /// Forwarded commits of one shard: at most [`FORWARDED_COMMITS_MAX`] in each direction, and at most
@@ -237,10 +237,7 @@ impl ForwardedCommits {
     ) -> ForwardState {
         let from = self.departed.first(from);
         if let Some(known) = self.incoming.get(&(from, number)) {
-            return match &known.answer {
-                Some(answer) => ForwardState::Answered(answer.clone()),
-                None => ForwardState::InProgress,
-            };
+            return known.state.clone();
         }
         let may_be_forgotten = self.forgotten.get(&from).is_some_and(|latest| number <= *latest);
         // Rule share-per-peer (F2).
@@ -251,7 +248,8 @@ impl ForwardedCommits {
             return ForwardState::Dropped;
         }
         self.incoming_per_peer.insert(from, own + 1);
-        self.incoming.insert((from, number), IncomingCommit { deadline, answer: None });
+        self.incoming
+            .insert((from, number), IncomingCommit { deadline, state: ForwardState::InProgress });
         // The sender repeats the request until the deadline on its own clock, which may be behind
         // ours.
         self.expiries.insert((deadline.plus(2 * SKEW_MS_MAX), from, number));
@@ -285,7 +283,7 @@ impl ForwardedCommits {
         answer: &Option<CommitOutcome>,
     ) {
         if let Some(known) = self.incoming.get_mut(&(self.departed.first(from), number)) {
-            known.answer = Some(answer.clone());
+            known.state = ForwardState::Answered(answer.clone());
         }
     }
 
