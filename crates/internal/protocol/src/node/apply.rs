@@ -145,9 +145,9 @@ impl Node {
         if self.cluster.has_clock_fault() {
             return;
         }
-        let swept = self.store.sweep(now, SWEEP_PER_TICK_MAX);
-        self.counters.expired += swept.expired.len() as u64;
-        for (key, session) in swept.expired {
+        let expired = self.store.sweep(now, SWEEP_PER_TICK_MAX);
+        self.counters.expired += expired.len() as u64;
+        for (key, session) in expired {
             self.note_event(SessionEvent::of(key, SessionChange::Expired, &session), false, now);
             self.ends.note_timeout(&self.store, &self.cluster, key, *session, now);
         }

@@ -148,7 +148,6 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{NOW, key, session, store, whole, written};
-    use crate::store::sweep::SweepResult;
 
     fn filled() -> Store {
         let mut store = store();
@@ -181,8 +180,8 @@ mod tests {
         assert!(store.is_empty(key(0, 0).slot()) && store.count(key(1, 0).slot()) == 5);
         assert_eq!(store.drop_slots(&slots(&[0, 2]), NOW), 0);
         let swept = store.sweep(NOW.plus(4_000_000), 100);
-        assert_eq!((swept.expired.len(), swept.tombstones), (4, 1));
-        assert_eq!(store.sweep(NOW.plus(4_000_000), 100), SweepResult::default());
+        assert_eq!((swept.len(), store.tombstones()), (4, 0));
+        assert_eq!(store.sweep(NOW.plus(4_000_000), 100), []);
     }
 
     #[test]
@@ -211,7 +210,7 @@ mod tests {
         let (early, later) = (session(1, NOW), NOW.plus(700_000));
         let edition = |store: &Store, key| store.edition(key, early.header.created.hlc);
         assert_eq!(edition(&store, key(0, 0)), 0);
-        assert_eq!(store.sweep(later, 100).expired.len(), 12);
+        assert_eq!(store.sweep(later, 100).len(), 12);
         store.apply(whole(&early, key(0, 0)), NOW);
         store.apply(whole(&session(1, later), key(0, 1)), later);
         assert_eq!(edition(&store, key(0, 0)), 1);

@@ -4,23 +4,14 @@ use session::{SKEW_MS_MAX, Session, SessionKey, Time};
 
 use super::Store;
 
-/// Result of a sweep.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SweepResult {
-    /// Sessions that were idle for too long or past their hard deadline.
-    pub expired: Vec<(SessionKey, Box<Session>)>,
-    /// Number of expired tombstones.
-    pub tombstones: usize,
-}
-
 impl Store {
     /// Removes sessions that are idle for too long by their own data, and tombstones past their
-    /// deadline. Examines at most `max` of each.
+    /// deadline. Examines at most `max` of each. Returns the removed sessions.
     // Rules keep-tombstones (T3), forget-idle (E2).
-    pub fn sweep(&mut self, now: Time, max: usize) -> SweepResult {
+    pub fn sweep(&mut self, now: Time, max: usize) -> Vec<(SessionKey, Box<Session>)> {
         let expired = self.sweep_sessions(now, max);
-        let tombstones = self.sweep_tombstones(now, max);
-        SweepResult { expired, tombstones }
+        self.sweep_tombstones(now, max);
+        expired
     }
 
     /// True if a sweep has something to examine.
@@ -58,10 +49,10 @@ impl Store {
 
     // Rule keep-tombstones (T3): keep a tombstone until no node can hold the session alive,
     // whatever its clock says.
-    fn sweep_tombstones(&mut self, now: Time, max: usize) -> usize {
+    fn sweep_tombstones(&mut self, now: Time, max: usize) {
         let cutoff = now.minus(2 * SKEW_MS_MAX);
         if self.tombstones_due >= cutoff {
-            return 0;
+            return;
         }
         let mut left = max;
         self.tombstones_due = Time(u64::MAX);
@@ -80,6 +71,5 @@ impl Store {
                 self.tombstones_due = self.tombstones_due.min(earliest);
             }
         }
-        max - left
     }
 }

@@ -3,8 +3,6 @@
 use proptest::prelude::*;
 use session::{EndReason, HybridClock, Incarnation, SKEW_MS_MAX, SessionState};
 
-use super::sweep::SweepResult;
-
 use super::*;
 use crate::fixtures::{NOW, key, session, store, whole, written};
 use crate::limits::{LIST_KEYS_MAX, SWEEP_PER_TICK_MAX};
@@ -79,8 +77,10 @@ fn a_tombstone_outlives_its_session_by_twice_the_skew() {
     let mut store = store();
     store.apply(Delta { key: key(0, 0), body: end(NOW.plus(100)) }, NOW);
     let last = NOW.plus(100 + 2 * SKEW_MS_MAX);
-    assert_eq!(store.sweep(last, 10), SweepResult::default());
-    assert_eq!(store.sweep(last.plus(1), 10).tombstones, 1);
+    assert_eq!(store.sweep(last, 10), []);
+    assert_eq!(store.tombstones(), 1);
+    store.sweep(last.plus(1), 10);
+    assert_eq!(store.tombstones(), 0);
     assert_eq!((store.bytes(), store.root()), (0, Digest::default()));
 }
 
@@ -93,7 +93,9 @@ fn a_clock_that_ran_ahead_brings_no_session_back() {
     let deadline = ended.header.hard_deadline;
     store.apply(whole(&ended, key(0, 0)), NOW);
     store.apply(Delta { key: key(0, 0), body: end(deadline) }, NOW);
-    assert_eq!(store.sweep(deadline.plus(10_000), 10).tombstones, 1);
+    assert_eq!(store.tombstones(), 1);
+    store.sweep(deadline.plus(10_000), 10);
+    assert_eq!(store.tombstones(), 0);
     let used = deadline.0 - 9_000;
     let copy = |session: &Session| Session { last_access: Time(used), ..session.clone() };
     assert_eq!(store.apply(whole(&copy(&ended), key(0, 0)), Time(used)), ApplyOutcome::Expired);
@@ -112,11 +114,10 @@ fn a_sweep_uses_the_last_access() {
     store.apply(whole(&alive, key(0, 1)), NOW);
     store.apply(alive.touch(key(0, 1), NOW.plus(60_000)), NOW.plus(60_000));
     let idle = alive.purge_after();
-    assert_eq!(store.sweep(idle, 10), SweepResult::default());
-    let keys =
-        |swept: SweepResult| swept.expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
+    assert_eq!(store.sweep(idle, 10), []);
+    let keys = |expired: Vec<_>| expired.into_iter().map(|(key, _)| key).collect::<Vec<_>>();
     assert_eq!(keys(store.sweep(idle.plus(1), 10)), [key(0, 0)]);
-    assert_eq!(store.sweep(idle.plus(60_000), 10), SweepResult::default());
+    assert_eq!(store.sweep(idle.plus(60_000), 10), []);
     assert_eq!(keys(store.sweep(idle.plus(60_001), 10)), [key(0, 1)]);
 }
 
@@ -131,7 +132,9 @@ fn bound_sweep_per_tick_max() {
     let now = NOW.plus(60_000);
     let mut counts = Vec::new();
     while store.tombstones() > 0 {
-        counts.push(store.sweep(now, SWEEP_PER_TICK_MAX).tombstones);
+        let before = store.tombstones();
+        store.sweep(now, SWEEP_PER_TICK_MAX);
+        counts.push(before - store.tombstones());
     }
     assert_eq!(counts, [512, 512, 512, 464]);
 }
@@ -146,8 +149,10 @@ fn a_repeated_end_is_stored_once() {
     }
     assert_eq!((store.tombstones(), store.due.len()), (1, 0));
     let last = NOW.plus(9_999 + 2 * SKEW_MS_MAX);
-    assert_eq!(store.sweep(last, 10), SweepResult::default());
-    assert_eq!(store.sweep(last.plus(1), 10).tombstones, 1);
+    assert_eq!(store.sweep(last, 10), []);
+    assert_eq!(store.tombstones(), 1);
+    store.sweep(last.plus(1), 10);
+    assert_eq!(store.tombstones(), 0);
 }
 
 /// Tests rule pull-repair (R1): a list comes in pages, and has each key once.
