@@ -167,7 +167,7 @@ impl Ends {
 
 /// True if this ended record was the last one with data of a client's key.
 fn ends_its_key(store: &Store, key: SessionKey, record: &Session) -> bool {
-    let mut others = store.sessions_with_prefix(key);
+    let mut others = store.sessions_in(key.prefix_range());
     !is_exempt(record)
         && !others.any(|(_, other)| other.header.user == record.header.user && !is_exempt(other))
 }

@@ -304,7 +304,7 @@ impl Node {
             && self.repair.may_idle(now)
             && !self.memory.is_short(&self.store, now)
             && !self.store.is_sweep_due(now)
-            && !self.store.awaits_sync()
+            && !self.store.has_awaited_changes()
     }
 
     // --- commands ---

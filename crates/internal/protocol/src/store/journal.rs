@@ -89,11 +89,6 @@ impl Store {
         self.journal.as_mut().filter(|journal| journal.is_for_log)
     }
 
-    /// True while a confirmation waits for the disk.
-    pub(crate) fn awaits_sync(&self) -> bool {
-        self.journal.as_ref().is_some_and(|it| it.is_for_log && it.awaited().is_some())
-    }
-
     /// True once for each part of the changes that must be synced without delay.
     pub fn poll_sync_request(&mut self) -> bool {
         let Some(journal) = self.log_journal() else { return false };

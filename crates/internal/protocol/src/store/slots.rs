@@ -14,15 +14,8 @@ impl Store {
     pub fn sessions_of(&self, user: SessionKey) -> impl Iterator<Item = (SessionKey, &Session)> {
         let is_any = user == user.any_user();
         let is_asked = move |own: SessionKey| is_any || own == user;
-        self.sessions_with_prefix(user).filter(move |(_, it)| it.user_key().is_some_and(is_asked))
-    }
-
-    /// The live sessions whose keys have the same prefix as `key`.
-    pub(crate) fn sessions_with_prefix(
-        &self,
-        key: SessionKey,
-    ) -> impl Iterator<Item = (SessionKey, &Session)> {
-        self.sessions_in(key.prefix_range())
+        self.sessions_in(user.prefix_range())
+            .filter(move |(_, it)| it.user_key().is_some_and(is_asked))
     }
 
     /// The live sessions with these keys, as far as they are in the slot of the first.

@@ -102,7 +102,7 @@ pub(crate) fn ends_linked_to(
         Delta { key, body }
     };
     let deadline = |it: &SessionHeader| it.tombstone_deadline(now);
-    let same_prefix = store.sessions_with_prefix(key);
+    let same_prefix = store.sessions_in(key.prefix_range());
     let started =
         same_prefix.filter(|(_, other)| started_by(&other.attributes) == Some(refresh_token));
     let started = started.map(|(key, other)| end(key, deadline(&other.header)));
