@@ -7,7 +7,7 @@ use session::{AttributeName, Delta, DeltaBody, Edit, EndReason, Session, Session
 
 use crate::cluster::Cluster;
 use crate::message::Commit;
-use crate::store::{StateRef, Store, is_exempt};
+use crate::store::{Store, is_exempt};
 
 /// Room that the queue keeps after many sessions have ended at once. A request ends fewer.
 const QUEUE_CAPACITY: usize = 16;
@@ -102,7 +102,7 @@ impl Ends {
         session: Session,
         time: Time,
     ) {
-        let Some(StateRef::Ended(tombstone)) = store.get(key) else { return };
+        let Some(tombstone) = store.tombstone(key) else { return };
         let is_counted = match tombstone.reason {
             // See `claim`.
             EndReason::Logout | EndReason::Forced | EndReason::Rotated | EndReason::Expired => {

@@ -9,7 +9,7 @@ use crate::commit::Quorum;
 use crate::event::Event;
 use crate::limits::SWEEP_PER_TICK_MAX;
 use crate::session_events::{SessionChange, SessionEvent};
-use crate::store::{ApplyOutcome, Effect, StateRef};
+use crate::store::{ApplyOutcome, Effect};
 use crate::users::{is_from_future, linked_ends};
 use crate::violation::Violation;
 
@@ -159,7 +159,7 @@ impl Node {
             Effect::Created | Effect::Updated => {}
             Effect::Ended => {
                 self.counters.ended += 1;
-                if let Some(StateRef::Ended(tombstone)) = self.store.get(key) {
+                if let Some(tombstone) = self.store.tombstone(key) {
                     self.pending_reads.end(key, tombstone);
                     let quorum = Quorum::of(&self.cluster);
                     let gone = self.pending_commits.end(key, tombstone.reason, quorum);

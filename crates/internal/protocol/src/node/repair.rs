@@ -6,7 +6,7 @@ use super::Node;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
 use crate::repair::{RepairAction, RoundStep, answer_root, shared_root};
-use crate::store::{ApplyOutcome, Digest, StateRef};
+use crate::store::{ApplyOutcome, Digest};
 use crate::users::ends_refresh_token;
 use crate::violation::Violation;
 
@@ -117,7 +117,7 @@ impl Node {
             if mine == Some(theirs) {
                 continue;
             }
-            if let Some(StateRef::Ended(tombstone)) = self.store.get(key)
+            if let Some(tombstone) = self.store.tombstone(key)
                 && !Digest::is_ended(theirs)
             {
                 if self.cluster.placement.is_owner(key.slot(), from) {

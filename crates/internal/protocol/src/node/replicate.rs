@@ -6,7 +6,7 @@ use super::Node;
 use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
 use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
-use crate::store::{ApplyOutcome, StateRef};
+use crate::store::ApplyOutcome;
 use crate::violation::Violation;
 
 impl Node {
@@ -53,7 +53,7 @@ impl Node {
             // this answer stops a renewal that has overtaken the sign-out.
             // Rule sign-out-everywhere (D8).
             if is_rotation
-                && let Some(StateRef::Ended(held)) = self.store.get(key)
+                && let Some(held) = self.store.tombstone(key)
                 && held.reason == EndReason::Forced
             {
                 outcome = ApplyOutcome::Ended(held);

@@ -11,7 +11,7 @@ use crate::event::CommitOutcome;
 use crate::message::Commit;
 use crate::profile::AppliedLimit;
 use crate::read::{PendingRead, Purpose};
-use crate::store::{ApplyOutcome, StateRef};
+use crate::store::ApplyOutcome;
 use crate::unavailable::UnavailableReason;
 use crate::users::{
     count_sessions, ends_linked_to, ends_of_user, list_sessions, sign_out_tombstone,
@@ -99,7 +99,7 @@ impl Node {
     /// Ends the sessions of a user whose tombstone has arrived. Every owner does this locally.
     // Rule sign-out-everywhere (D8).
     pub(super) fn end_sessions_of(&mut self, user: SessionKey, is_own: bool, now: Time) {
-        let Some(StateRef::Ended(all)) = self.store.get(user) else { return };
+        let Some(all) = self.store.tombstone(user) else { return };
         let at =
             Timestamp { hlc: HybridTime::at(all.signed_out_at()), incarnation: self.cluster.local };
         // The next session of the user begins later.

@@ -183,6 +183,12 @@ impl Store {
         slot.sessions.get(key).map(|entry| &*entry.session)
     }
 
+    /// The tombstone under `key`, if there is one.
+    #[must_use]
+    pub fn tombstone(&self, key: SessionKey) -> Option<Tombstone> {
+        self.slots[self.index(key.slot())?].tombstones.get(key)
+    }
+
     /// The edition under which this process writes to the session `key`, which began at `created`.
     // Rule writer-edition (E4).
     #[must_use]

@@ -65,7 +65,7 @@ pub(crate) fn linked_ends(store: &Store, delta: &Delta, now: Time) -> Vec<Delta>
         }
         DeltaBody::Fragment(change) => {
             let Some(header) = &change.header else { return Vec::new() };
-            let Some(StateRef::Ended(tombstone)) = store.get(delta.key) else {
+            let Some(tombstone) = store.tombstone(delta.key) else {
                 return Vec::new();
             };
             ends_linked_to(

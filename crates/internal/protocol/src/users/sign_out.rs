@@ -8,7 +8,7 @@ use session::{
 };
 
 use super::refresh_token::{device_of, latest_refresh_token_deadline, started_by};
-use crate::store::{StateRef, Store};
+use crate::store::Store;
 
 /// The live sessions for which the key of a user stands, or the key of a [`Population`].
 // Rule sign-out-everybody (D16).
@@ -60,7 +60,7 @@ pub(crate) fn sign_out_tombstone(
     }
     let cause = end_of_user(store, header, attributes).or_else(|| {
         let everybody = Population::of(header, attributes)?.key_in(key.slot());
-        tombstone_under(store, everybody).filter(|all| all.ends_session_of(header.created))
+        store.tombstone(everybody).filter(|all| all.ends_session_of(header.created))
     })?;
     Some(Tombstone { deadline: header.tombstone_deadline(cause.signed_out_at()), ..cause })
 }
@@ -72,17 +72,10 @@ fn end_of_user(
     attributes: &AttributeMap,
 ) -> Option<Tombstone> {
     let user = header.user.as_ref()?.key();
-    let all = tombstone_under(store, user).filter(|all| all.ends_session_of(header.created));
+    let all = store.tombstone(user).filter(|all| all.ends_session_of(header.created));
     let refresh_token =
         started_by(attributes).filter(|refresh_token| refresh_token.prefix() == user.prefix());
-    all.or_else(|| tombstone_under(store, refresh_token?))
-}
-
-fn tombstone_under(store: &Store, key: SessionKey) -> Option<Tombstone> {
-    match store.get(key) {
-        Some(StateRef::Ended(tombstone)) => Some(tombstone),
-        Some(StateRef::Alive(_)) | None => None,
-    }
+    all.or_else(|| store.tombstone(refresh_token?))
 }
 
 /// True if the tombstone of a user comes from a clock that is too far ahead. It would keep the

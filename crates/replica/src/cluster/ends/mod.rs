@@ -8,9 +8,9 @@ mod cause;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 
-use protocol::{EndOrigin, Node, SessionEnd, StateRef, Store};
+use protocol::{EndOrigin, Node, SessionEnd, Store};
 use session::reserved::RECORD_IDENTITY;
-use session::{EndReason, Population, Session, SessionKey, Slot, Time, Tombstone, UserName};
+use session::{EndReason, Population, Session, SessionKey, Time, Tombstone, UserName};
 
 pub(crate) use self::cause::{EndCause, EndKind, store_expiry};
 use crate::limits::{ENDS_BYTES_MAX, ENDS_KEPT_MAX, KEY_ID_BYTES_MIN, SHARDS};
@@ -143,7 +143,7 @@ impl EndHistory {
         let (entries, live): (Vec<&Entry>, Vec<(SessionKey, &Session)>) = match query {
             EndQuery::User(user) if !store.holds(user.key().slot()) => return,
             EndQuery::User(user) => {
-                let everybody = tombstone_of(store, Population::Sessions, user.key().slot());
+                let everybody = store.tombstone(Population::Sessions.key_in(user.key().slot()));
                 found.everybody = everybody.map(Tombstone::signed_out_at);
                 (self.entries_of(user), store.sessions_of(user.key()).collect())
             }
@@ -212,15 +212,8 @@ fn is_of_everybody(store: &Store, end: &SessionEnd) -> bool {
     }
     let Session { header, attributes, .. } = &end.session;
     let Some(population) = Population::of(header, attributes) else { return false };
-    let tombstone = tombstone_of(store, population, end.key.slot());
+    let tombstone = store.tombstone(population.key_in(end.key.slot()));
     tombstone.is_some_and(|all| all.ends_session_of(header.created))
-}
-
-fn tombstone_of(store: &Store, population: Population, slot: Slot) -> Option<Tombstone> {
-    match store.get(population.key_in(slot))? {
-        StateRef::Ended(tombstone) => Some(tombstone),
-        StateRef::Alive(_) => None,
-    }
 }
 
 /// The name of the key to which a record belongs.
