@@ -91,13 +91,9 @@ impl SlotState {
             sessions.map(|entry| (entry.key, StateRef::Alive(&entry.session))).peekable();
         let mut tombstones = self.tombstones.after(after).peekable();
         std::iter::from_fn(move || match (sessions.peek(), tombstones.peek()) {
-            (Some((session, _)), Some((tombstone, _))) if tombstone < session => {
-                tombstones.next().map(|(key, tombstone)| (key, StateRef::Ended(tombstone)))
-            }
-            (Some(_), _) => sessions.next(),
-            (None, _) => {
-                tombstones.next().map(|(key, tombstone)| (key, StateRef::Ended(tombstone)))
-            }
+            (Some((session, _)), Some((tombstone, _))) if session <= tombstone => sessions.next(),
+            (_, None) => sessions.next(),
+            _ => tombstones.next().map(|(key, tombstone)| (key, StateRef::Ended(tombstone))),
         })
     }
 
