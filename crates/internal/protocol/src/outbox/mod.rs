@@ -293,9 +293,7 @@ impl PeerOutbox {
     pub(crate) fn rebase(&mut self, key: SessionKey, version: VersionVector) {
         if let Some(dirty) = self.dirty.get_mut(&key) {
             dirty.base = version;
-            if !std::mem::replace(&mut dirty.queued, true) {
-                self.enqueue(key);
-            }
+            self.requeue(key);
         }
     }
 

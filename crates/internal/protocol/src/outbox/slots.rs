@@ -12,8 +12,7 @@ impl PeerOutbox {
     /// Replaces the single sessions of a slot by the slot: repair will find them.
     // Rule outbox-overflow (L1).
     pub(super) fn degrade(&mut self, slot: Slot, counters: &mut Counters) {
-        let keys: Vec<SessionKey> = self.dirty_in(slot);
-        for key in keys {
+        for key in self.dirty_in(slot) {
             self.dirty.remove(&key);
         }
         if self.slots.insert(slot) {
@@ -22,10 +21,7 @@ impl PeerOutbox {
     }
 
     fn dirty_in(&self, slot: Slot) -> Vec<SessionKey> {
-        let mut first = [0; SessionKey::BYTES];
-        first[..2].copy_from_slice(&(slot.number() << 4).to_be_bytes());
-        let keys = self.dirty.range(SessionKey(first)..).map(|(key, _)| *key);
-        keys.take_while(|key| key.slot() == slot).collect()
+        self.dirty.range(slot.keys()).map(|(key, _)| *key).collect()
     }
 
     pub(super) fn forget(&mut self, slot: Slot) {
