@@ -20,7 +20,7 @@ use crate::membership::{MemberName, Placement, View};
 /// earlier one, and each of these must have adopted the later layout before it lists its data. If
 /// no owner in the oldest layout is left, only the other new owners may have caught up with it:
 /// then the node must compare with all of them, after they know that the old owners are gone.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct CatchUp {
     started: Time,
     pending: BTreeSet<MemberName>,
@@ -52,13 +52,9 @@ impl CatchUp {
         Self {
             started,
             pending: others.collect(),
-            is_synced: false,
-            compared: BTreeMap::new(),
             first_slot,
             authoritative: vec![false; usize::from(slots)],
-            caught_up: BTreeSet::new(),
-            orphaned: BTreeMap::new(),
-            reported: BTreeSet::new(),
+            ..Self::default()
         }
     }
 

@@ -114,7 +114,7 @@ pub(crate) struct Displaced {
 
 /// The pending commits of one shard: at most [`PENDING_COMMITS_MAX`]. A commit leaves when it
 /// reaches its level, at its deadline, or when no other owner can acknowledge it.
-#[derive(Clone, Hash)]
+#[derive(Clone, Default, Hash)]
 pub(crate) struct PendingCommits {
     by_key: BTreeMap<SessionKey, SmallVec<[PendingCommit; 1]>>,
     /// New sessions with the session that each has displaced, while that end is on its way to an
@@ -124,10 +124,6 @@ pub(crate) struct PendingCommits {
 }
 
 impl PendingCommits {
-    pub(crate) const fn new() -> Self {
-        Self { by_key: BTreeMap::new(), displaced: BTreeMap::new(), count: 0 }
-    }
-
     /// Adds a commit. Returns its answer at once if it need not wait, or if too many already wait.
     pub(crate) fn add(
         &mut self,
@@ -361,7 +357,7 @@ mod tests {
     fn an_ack_counts_for_the_writes_that_it_covers() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         let waiting = commits.add(key(0, 0), write(1, Ack::All), quorum);
         assert!(waiting.is_none());
         let older = VersionVector::from(Timestamp { hlc: HybridTime(49), ..WRITE });
@@ -389,7 +385,7 @@ mod tests {
     fn an_end_fails_pending_writes_and_waits_for_its_own_acks() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         commits.add(key(0, 0), write(1, Ack::One), quorum);
         commits.add(key(0, 0), end(2, EndReason::Logout), quorum);
         let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
@@ -404,7 +400,7 @@ mod tests {
     fn a_logout_fails_a_pending_login() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         commits.add(key(0, 0), end(1, EndReason::Rotated), quorum);
         assert_eq!(commits.end(key(0, 0), EndReason::Rotated, quorum), []);
         let gone = commits.end(key(0, 0), EndReason::Logout, quorum);
@@ -416,7 +412,7 @@ mod tests {
     fn a_pending_commit_ends_at_its_deadline_or_when_no_ack_can_arrive() {
         let placement = placement(&[&[1, 2, 3]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         let has = VersionVector::from(WRITE);
         commits.add(key(0, 0), write(1, Ack::All), quorum);
         commits.add(key(0, 1), write(2, Ack::All), quorum);
@@ -436,7 +432,7 @@ mod tests {
     fn bound_pending_commits_max() {
         let placement = placement(&[&[1, 2]]);
         let quorum = quorum(&placement);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         let add = |commits: &mut PendingCommits, number| {
             commits.add(key(0, 0), end(number, EndReason::Logout), quorum)
         };
@@ -453,7 +449,7 @@ mod tests {
     #[test]
     fn a_local_commit_does_not_wait() {
         let placement = placement(&[&[1, 2]]);
-        let mut commits = PendingCommits::new();
+        let mut commits = PendingCommits::default();
         let local = write(1, Ack::Local);
         let answer = commits.add(key(0, 0), local, quorum(&placement));
         assert_eq!(done(&[answer.expect("an answer")]), [(1, 0)]);
@@ -465,7 +461,7 @@ mod tests {
     #[test]
     fn a_pending_commit_is_counted_in_the_current_layouts() {
         let (before, during) = (placement(&[&[1, 2]]), placement(&[&[1, 2], &[3, 4]]));
-        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::new());
+        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::default());
         commits.add(key(0, 0), write(1, Ack::One), quorum(&before));
         let acknowledge = |commits: &mut PendingCommits, incarnation, placement| {
             commits.acknowledge(
@@ -496,7 +492,7 @@ mod tests {
     #[test]
     fn an_ack_of_a_later_epoch_waits_for_its_view() {
         let placement = placement(&[&[1, 2]]);
-        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::new());
+        let (has, mut commits) = (VersionVector::from(WRITE), PendingCommits::default());
         commits.add(key(0, 0), write(1, Ack::One), quorum(&placement));
         let fenced =
             commits.acknowledge((Incarnation(2), 8), key(0, 0), Some(&has), quorum(&placement));

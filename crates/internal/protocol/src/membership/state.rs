@@ -11,7 +11,7 @@
 //! production and an abstract one in the simulator; neither knows about slots.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
@@ -37,17 +37,8 @@ pub struct MembershipState {
 impl MembershipState {
     /// The state before the first command.
     #[must_use]
-    pub const fn new(slots: u16) -> Self {
-        let view = View {
-            generation: 0,
-            epoch: 0,
-            members: Vec::new(),
-            layouts: Vec::new(),
-            losses: BTreeMap::new(),
-            absent: Vec::new(),
-            protocol: 0,
-        };
-        Self { view, wanted: Copies::All, synced: BTreeSet::new(), slots }
+    pub fn new(slots: u16) -> Self {
+        Self::of_view(View::default(), slots)
     }
 
     /// The state of a node that knows only this view. The view does not say which members are

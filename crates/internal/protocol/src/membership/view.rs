@@ -126,7 +126,7 @@ pub struct AbsentMember {
 /// Views with equal generation and epoch are equal (invariant I-VIEW). A view that the
 /// configuration fixes has generation 0 and epoch 1. Only the incarnations of its members change: a
 /// higher one replaces a lower one of the same name.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
     /// Grows when the cluster is recovered from survivors. Clusters that exist at the same time
     /// differ in it.

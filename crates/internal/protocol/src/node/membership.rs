@@ -133,7 +133,7 @@ impl Node {
         let options = &self.options;
         self.lanes = Lanes::new(options.has_reliable_lanes);
         self.outbox = Outbox::new(options.outbox_sessions_max);
-        self.pending_commits = PendingCommits::new();
+        self.pending_commits = PendingCommits::default();
         self.repair = Repair::new(options.repair_interval_ms, options.jitter_seed);
         self.supplier = Supplier::new(options.repair_bytes_per_second, now);
         self.retry_budget = RetryBudget::new(now);

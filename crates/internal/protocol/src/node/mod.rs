@@ -127,7 +127,7 @@ impl Node {
             cluster: Cluster::before_join(&options),
             lanes: Lanes::new(options.has_reliable_lanes),
             outbox: Outbox::new(options.outbox_sessions_max),
-            pending_commits: PendingCommits::new(),
+            pending_commits: PendingCommits::default(),
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
             supplier: Supplier::new(options.repair_bytes_per_second, Time(0)),
             retry_budget: RetryBudget::new(Time(0)),

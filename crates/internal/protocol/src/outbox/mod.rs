@@ -66,7 +66,7 @@ struct PeerComparison {
 }
 
 /// What one peer lacks.
-#[derive(Clone, Hash)]
+#[derive(Clone, Default, Hash)]
 pub(crate) struct PeerOutbox {
     dirty: BTreeMap<SessionKey, DirtySession>,
     queue: VecDeque<SessionKey>,
@@ -248,19 +248,11 @@ impl Outbox {
 impl PeerOutbox {
     fn new(slots: impl Iterator<Item = Slot>, now: Time) -> Self {
         Self {
-            dirty: BTreeMap::new(),
-            queue: VecDeque::new(),
-            postponed: BTreeSet::new(),
-            in_flight: BTreeMap::new(),
             next_batch: 1,
             retransmit_ms: RETRANSMIT_MS_MIN,
-            round_trip_ms: 0,
             slots: slots.collect(),
-            comparing: None,
-            last_round: 0,
             unreachable_since: Some(now),
-            asked_to_pull: None,
-            has_gained_slots: false,
+            ..Self::default()
         }
     }
 

@@ -32,14 +32,14 @@ pub(crate) enum RoundStep {
 }
 
 /// When the request was last sent, and its sequence number in this round.
-#[derive(Clone, Copy, Debug, Hash)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 struct SentRequest {
     at: Time,
     sequence: u64,
 }
 
 /// One comparison with one peer.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Round {
     pub(crate) number: u64,
     progress: Time,
@@ -71,22 +71,14 @@ pub(crate) struct Round {
 }
 
 impl Round {
-    const fn new(number: u64, now: Time) -> Self {
+    fn new(number: u64, now: Time) -> Self {
         Self {
             number,
             progress: now,
-            sent_count: 0,
-            last_answered: 0,
             root: SentRequest { at: now, sequence: 0 },
-            todo: VecDeque::new(),
-            rest: Vec::new(),
-            listing: BTreeMap::new(),
-            wants: VecDeque::new(),
-            needs: BTreeMap::new(),
-            answered: false,
-            paused: false,
             epoch: u64::MAX,
             local_epoch: u64::MAX,
+            ..Self::default()
         }
     }
 
@@ -252,18 +244,12 @@ impl Round {
     }
 }
 
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug, Default, Hash)]
 struct PeerRepair {
     next_at: Time,
     round: Option<Round>,
     /// True if the peer had a later epoch during the last comparison.
     was_ahead: bool,
-}
-
-impl PeerRepair {
-    const fn new(now: Time) -> Self {
-        Self { next_at: now, round: None, was_ahead: false }
-    }
 }
 
 /// The comparisons of one shard, at most one per peer.
@@ -294,12 +280,12 @@ impl Repair {
 
     /// Starts a comparison with `peer` at the next tick.
     pub(crate) fn schedule_now(&mut self, peer: Incarnation, now: Time) {
-        self.peers.entry(peer).or_insert_with(|| PeerRepair::new(now)).next_at = now;
+        self.peers.entry(peer).or_default().next_at = now;
     }
 
     /// Starts a comparison with `peer` at the next tick, unless one is running.
     pub(crate) fn schedule_unless_running(&mut self, peer: Incarnation, now: Time) {
-        let repair = self.peers.entry(peer).or_insert_with(|| PeerRepair::new(now));
+        let repair = self.peers.entry(peer).or_default();
         if repair.round.is_none() {
             repair.next_at = now;
         }

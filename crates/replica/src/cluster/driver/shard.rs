@@ -35,7 +35,7 @@ pub(super) struct Output {
 impl Shard {
     pub(super) fn new(mut node: Node) -> Self {
         node.report_ends();
-        Self { node, waiting: HashMap::new(), tickets: 0, ends: EndHistory::new() }
+        Self { node, waiting: HashMap::new(), tickets: 0, ends: EndHistory::default() }
     }
 
     /// Collects the output of the last call. An [`Output`] is too large to be moved in each request.

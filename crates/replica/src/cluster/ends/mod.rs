@@ -25,6 +25,7 @@ const _: () = assert!(ENDS_KEPT_MAX * size_of::<Entry>() <= ENDS_BYTES_MAX);
 pub(crate) type EndCounts = BTreeMap<&'static str, BTreeMap<&'static str, u64>>;
 
 /// The ends of one shard since the start of this process.
+#[derive(Default)]
 pub(crate) struct EndHistory {
     counts: [[u64; EndCause::COUNT]; EndKind::ALL.len()],
     /// Sessions and refresh tokens. Anonymous sessions are left out: crawlers would push all others
@@ -87,15 +88,6 @@ pub(crate) struct FoundEnds {
 }
 
 impl EndHistory {
-    pub(crate) fn new() -> Self {
-        Self {
-            counts: Default::default(),
-            of_users: LatestEnds::default(),
-            of_keys: LatestEnds::default(),
-            hasher: RandomState::new(),
-        }
-    }
-
     pub(crate) fn note(&mut self, store: &Store, mut end: SessionEnd) {
         let is_of_everybody = is_of_everybody(store, &end);
         if is_of_everybody {

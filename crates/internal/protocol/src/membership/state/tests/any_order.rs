@@ -1,5 +1,7 @@
 //! Any sequence of commands, checked against a model that follows the data and not the log.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
