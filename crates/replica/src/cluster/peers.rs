@@ -15,7 +15,7 @@ use session::{Incarnation, Time};
 use transport::{ClusterName, NodeName};
 
 use self::handshake::hello;
-pub(crate) use self::handshake::{Mismatch, PeerHello, hash_of, name_in_use};
+pub(crate) use self::handshake::{Mismatch, hash_of, name_in_use};
 pub(crate) use self::state::{ClusterState, ConnectedProcess};
 use crate::read_mostly::ReadMostly;
 
@@ -218,10 +218,6 @@ mod tests {
         PeerDirectory::joining(&name(own), start, &"shop".parse().unwrap())
     }
 
-    pub(super) fn announced(incarnation: u64) -> PeerHello {
-        PeerHello { incarnation: Incarnation(incarnation) }
-    }
-
     pub(super) const THREE: [&str; 3] = ["a", "b", "c"];
 
     /// With agreed members, a process is identified by its random start number.
@@ -230,7 +226,7 @@ mod tests {
         let directory = joining("a", 77);
         let peer = name("b");
         let other = joining("b", 78);
-        assert_eq!(directory.accept(&peer, &other.hello.encode()), Ok(announced(78)));
+        assert_eq!(directory.accept(&peer, &other.hello.encode()), Ok(Incarnation(78)));
         let fixed = fixed("b", 8193, &THREE);
         assert_eq!(directory.accept(&peer, &fixed.hello.encode()), Err(Mismatch::Members));
         let mut view = View::fixed(["a".into(), "b".into()], Copies::All);

@@ -12,16 +12,14 @@ use transport::NodeName;
 
 use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
-    ClusterState, ConnectedProcess, Mismatch, PeerHello, member_incarnation, member_name,
-    name_in_use,
+    ClusterState, ConnectedProcess, Mismatch, member_incarnation, member_name, name_in_use,
 };
 use crate::config::describe_cluster;
 use crate::limits::SHARDS;
 
 impl Driver {
     /// A peer has connected, and its handshake was accepted.
-    pub(crate) fn handle_up(&self, peer: &NodeName, hello: PeerHello) {
-        let announced = hello.incarnation;
+    pub(crate) fn handle_up(&self, peer: &NodeName, announced: Incarnation) {
         self.with_cluster(|cluster, now| {
             let name = member_name(peer);
             let incarnation = if self.peers.is_fixed() {

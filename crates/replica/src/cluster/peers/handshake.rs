@@ -13,15 +13,9 @@ use transport::{ClusterName, NodeName};
 use super::{PeerDirectory, member_name};
 use crate::limits::SHARDS;
 
-/// The accepted handshake of a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PeerHello {
-    pub(crate) incarnation: Incarnation,
-}
-
 impl PeerDirectory {
-    /// Checks the handshake of a peer.
-    pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<PeerHello, Mismatch> {
+    /// Checks the handshake of a peer, and returns the incarnation that it announces.
+    pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<Incarnation, Mismatch> {
         let theirs = Hello::decode(hello).map_err(|error| {
             let WireError::Version(version) = error else { return Mismatch::Wire(error) };
             Mismatch::OlderRelease { version }
@@ -46,11 +40,10 @@ impl PeerDirectory {
         if theirs != (Hello { incarnation, version: max, version_min: min, ..ours.clone() }) {
             return Err(Mismatch::Copies);
         }
-        let announced = PeerHello { incarnation };
         let cluster = self.cluster.lock();
         if !self.is_fixed {
             let is_replaced = cluster.is_replaced(&member_name(peer), incarnation);
-            return if is_replaced { Err(Mismatch::Superseded) } else { Ok(announced) };
+            return if is_replaced { Err(Mismatch::Superseded) } else { Ok(incarnation) };
         }
         let member = cluster.view.members.iter().position(|m| m.name == member_name(peer));
         let index = usize::try_from(incarnation.0 % Incarnation::MEMBERS_MAX).ok();
@@ -61,7 +54,7 @@ impl PeerDirectory {
         if known.is_some_and(|known| known > incarnation) {
             return Err(Mismatch::Superseded);
         }
-        Ok(announced)
+        Ok(incarnation)
     }
 }
 
@@ -139,14 +132,14 @@ mod tests {
     use protocol::View;
 
     use super::*;
-    use crate::cluster::peers::tests::{THREE, announced, fixed, joining, name};
+    use crate::cluster::peers::tests::{THREE, fixed, joining, name};
 
     #[test]
     fn only_nodes_with_the_same_configuration_connect() {
         let (a, b) = (fixed("a", 4096, &THREE), name("b"));
         let accept = |hello: &Hello| a.accept(&b, &hello.encode());
         let right = || fixed("b", 8193, &THREE).hello;
-        assert_eq!(accept(&right()), Ok(announced(8193)));
+        assert_eq!(accept(&right()), Ok(Incarnation(8193)));
         let two = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
         for (wrong, mismatch) in [
             (fixed("b", 8193, &["a", "b"]).hello, Mismatch::Members),
@@ -168,8 +161,8 @@ mod tests {
             a.accept(&b, &Hello { version_min, version, ..right.clone() }.encode())
         };
         let ours = WIRE_VERSION;
-        assert_eq!(accept(ours, ours + 1), Ok(announced(8193)), "the next release");
-        assert_eq!(accept(4, 7), Ok(announced(8193)), "release 0.3.0");
+        assert_eq!(accept(ours, ours + 1), Ok(Incarnation(8193)), "the next release");
+        assert_eq!(accept(4, 7), Ok(Incarnation(8193)), "release 0.3.0");
         let refused = accept(ours + 1, ours + 2).unwrap_err().to_string();
         let theirs = format!("it speaks wire version {} to {}, this node", ours + 1, ours + 2);
         assert!(refused.starts_with(&theirs), "{refused}");
@@ -190,8 +183,8 @@ mod tests {
         let accept =
             |incarnation| a.accept(&name("b"), &fixed("b", incarnation, &THREE).hello.encode());
         assert_eq!(accept(4097), Err(Mismatch::Superseded));
-        assert_eq!(accept(8193), Ok(announced(8193)));
-        assert_eq!(accept(12289), Ok(announced(12289)));
+        assert_eq!(accept(8193), Ok(Incarnation(8193)));
+        assert_eq!(accept(12289), Ok(Incarnation(12289)));
     }
 
     /// A replaced process may still run, after a pause or behind a partition.
@@ -207,13 +200,13 @@ mod tests {
             directory.cluster().adopt(&view);
         };
         adopt(&[("a", 77), ("b", 1)]);
-        assert_eq!(accept(1), Ok(announced(1)));
-        assert_eq!(accept(2), Ok(announced(2)), "it may be about to join");
+        assert_eq!(accept(1), Ok(Incarnation(1)));
+        assert_eq!(accept(2), Ok(Incarnation(2)), "it may be about to join");
         adopt(&[("a", 77), ("b", 2)]);
-        assert_eq!((accept(1), accept(2)), (Err(Mismatch::Superseded), Ok(announced(2))));
-        assert_eq!(accept(3), Ok(announced(3)));
+        assert_eq!((accept(1), accept(2)), (Err(Mismatch::Superseded), Ok(Incarnation(2))));
+        assert_eq!(accept(3), Ok(Incarnation(3)));
         adopt(&[("a", 77)]);
-        assert_eq!(accept(1), Ok(announced(1)), "its name is free again");
+        assert_eq!(accept(1), Ok(Incarnation(1)), "its name is free again");
     }
 
     #[test]
