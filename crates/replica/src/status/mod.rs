@@ -274,13 +274,10 @@ impl Replica {
     #[must_use]
     pub fn holds(&self, id: &SessionId) -> bool {
         let key = id.key();
-        let mut is_held = false;
-        self.shared.driver.for_each_shard(|node| {
+        self.shared.driver.any_shard(|node| {
             let session = node.store().session(key);
-            is_held |=
-                session.is_some_and(|s| self.repository.application.namespace.has(&s.attributes));
-        });
-        is_held
+            session.is_some_and(|s| self.repository.application.namespace.has(&s.attributes))
+        })
     }
 }
 

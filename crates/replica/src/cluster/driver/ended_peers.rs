@@ -37,8 +37,6 @@ impl Driver {
     /// True if a commit still waits for an answer of this process.
     fn is_silent(&self, peer: Incarnation) -> bool {
         let now = self.clock.now();
-        let mut is_silent = false;
-        self.for_each_shard(|node| is_silent |= node.silent_coordinators(now).any(|it| it == peer));
-        is_silent
+        self.any_shard(|node| node.silent_coordinators(now).any(|it| it == peer))
     }
 }

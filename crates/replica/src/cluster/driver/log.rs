@@ -23,10 +23,8 @@ impl Driver {
         let knows_time = self.peers.cluster().liveness.clock() != ClockState::Unknown;
         let is_ready = has_view && self.is_member() && knows_time;
         // Asked first: the answer of the shards must not be older than the last session.
-        let mut has_spread = is_ready && log.is_spreading();
-        if has_spread {
-            self.for_each_shard(|node| has_spread &= node.has_spread_sessions());
-        }
+        let has_spread =
+            is_ready && log.is_spreading() && !self.any_shard(|node| !node.has_spread_sessions());
         let now = self.clock.cluster_time();
         Some(log.review(&Observed { peers, is_ready, has_spread, has_copies, now }))
     }

@@ -189,23 +189,17 @@ impl Driver {
 
     /// True once no other member needs a session from this process.
     pub(crate) fn has_handed_over(&self) -> bool {
-        let mut handed_over = true;
-        self.for_each_shard(|node| handed_over &= node.handoff_progress().is_complete());
-        handed_over
+        !self.any_shard(|node| !node.handoff_progress().is_complete())
     }
 
     /// True if a request may still need an answer of that member.
     pub(crate) fn depends_on(&self, member: Incarnation) -> bool {
-        let mut depends = false;
-        self.for_each_shard(|node| depends |= node.depends_on(member));
-        depends
+        self.any_shard(|node| node.depends_on(member))
     }
 
     /// True if no request waits, and the other members have all writes of this process.
     pub(crate) fn is_idle(&self) -> bool {
-        let mut is_idle = self.is_member();
-        self.for_each_shard(|node| is_idle &= node.is_idle());
-        is_idle
+        self.is_member() && !self.any_shard(|node| !node.is_idle())
     }
 
     /// The epochs of current layouts with which all shards have caught up.

@@ -220,6 +220,11 @@ impl Driver {
         }
     }
 
+    /// True if `test` holds for the node of a shard; never while this process is not a member.
+    pub(crate) fn any_shard(&self, test: impl Fn(&Node) -> bool) -> bool {
+        self.shards.iter().map(Mutex::lock).any(|shard| shard.node.is_member() && test(&shard.node))
+    }
+
     /// Calls `read` for the node that has the slot of `key`; `None` unless this process is a
     /// member.
     fn read_shard<T>(&self, key: SessionKey, read: impl FnOnce(&Node) -> T) -> Option<T> {
