@@ -32,8 +32,8 @@ impl Session {
         let is_signed_in = self.working().stored_user().is_some();
         // A parallel request may have renewed the session since this one opened it. The logout
         // would hide that, so ask first.
-        let is_replaced =
-            is_signed_in && repository.driver.end_reason(key).await == Some(EndReason::Rotated);
+        let earlier = if is_signed_in { repository.driver.tombstone(key).await } else { None };
+        let is_replaced = earlier.is_some_and(|end| end.reason == EndReason::Rotated);
         let report = repository.end(key, context, EndReason::Logout).await?;
         let mut working = self.working();
         let replaced_id = if is_replaced { working.found.id().cloned() } else { None };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::{
     Commit, CommitOutcome, Event, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
 };
-use session::{EndReason, SessionKey, Time, Tombstone, VersionToken};
+use session::{SessionKey, Time, Tombstone, VersionToken};
 
 use super::shard::{Output, Pending};
 use super::{Driver, ends, millis, shard_of};
@@ -26,11 +26,6 @@ impl Driver {
             OpenOutcome::Unavailable(_) => self.meters.opens_unavailable.count(),
         }
         opened
-    }
-
-    /// Why the session has ended, if it has. This does not count as an open.
-    pub(crate) async fn end_reason(&self, key: SessionKey) -> Option<EndReason> {
-        Some(self.tombstone(key).await?.reason)
     }
 
     /// The tombstone under `key`, if an owner has one. This does not count as an open.
