@@ -88,11 +88,6 @@ impl Majority {
         self.lost.lock().is_some()
     }
 
-    /// True if this node refuses writes.
-    pub(crate) fn refuses(&self) -> bool {
-        self.is_required() && self.lost.lock().as_ref().is_some_and(|lost| lost.refuses)
-    }
-
     /// Records the reachable members. Returns true if this node begins or ceases to refuse writes.
     pub(crate) fn note(&self, reach: Reachability, now: Instant) -> bool {
         let mut lost = self.lost.lock();
@@ -133,13 +128,13 @@ mod tests {
         let (majority, at) = (Majority::new(WithoutMajority::Refuse), Instant::now());
         assert!(!majority.note(reach(1, 3), at), "it has just started");
         assert!(!majority.note(reach(1, 3), at + REFUSE_AFTER - ONE_MS));
-        assert!(!majority.refuses() && majority.refusal().is_none());
+        assert!(majority.refusal().is_none());
         assert!(majority.note(reach(1, 3), at + REFUSE_AFTER));
-        assert!(majority.refuses() && majority.refusal().unwrap().contains("1 of 3 members"));
+        assert!(majority.refusal().unwrap().contains("1 of 3 members"));
         assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "reported only once");
         assert!(majority.note(reach(2, 3), at + 2 * REFUSE_AFTER));
-        assert!(!majority.refuses());
+        assert!(majority.refusal().is_none());
         assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "the timer restarts");
-        assert!(!majority.refuses());
+        assert!(majority.refusal().is_none());
     }
 }

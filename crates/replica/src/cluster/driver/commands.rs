@@ -119,7 +119,7 @@ impl Driver {
         key: SessionKey,
         command: impl FnOnce(&mut Node, Ticket, Time),
     ) -> Pending {
-        if self.majority.refuses()
+        if self.majority.is_required()
             && let Some(reason) = self.majority.unavailable_reason()
         {
             return Pending::Refused(reason);
