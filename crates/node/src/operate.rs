@@ -107,7 +107,7 @@ fn identity(args: &OperateArgs) -> Result<OperatorIdentity> {
         (None, None) if args.node.is_some() && Path::new(OPERATOR_FOLDER).exists() => {
             operator_from_env()?
         }
-        (None, None) => match operator_from(Source::of(None).file()) {
+        (None, None) => match operator_from(Source::of(None).file) {
             Err(error) if args.node.is_some() => Some(operator_from_env()?.ok_or(error)?),
             from_file => from_file?,
         },

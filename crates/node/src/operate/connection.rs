@@ -41,12 +41,12 @@ impl Operator {
             None => true,
         };
         if is_for_own_node && args.certificate.is_none() && args.cluster.is_none() {
-            if let Some(config) = Config::load_if_alone(source.file())?
+            if let Some(config) = Config::load_if_alone(source.file)?
                 && let Some(port) = &config.resp().listen
             {
                 return Self::connect_to_port(port, config.resp_password()?.as_deref());
             }
-            if source.file().is_none()
+            if source.file.is_none()
                 && !has_credentials()?
                 && let Err(without_certificate) = identity(args)
             {
@@ -98,7 +98,7 @@ impl Operator {
     }
 
     async fn connect_to_described(args: &OperateArgs, source: Source<'_>) -> Result<Self> {
-        let node = node_for_operator(source.file())?;
+        let node = node_for_operator(source.file)?;
         let mut address = node.listen;
         if address.port() == 0 {
             return Err(format!("node.listen has no fixed port in {source}; add --node").into());

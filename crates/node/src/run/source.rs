@@ -10,10 +10,9 @@ use crate::cert::NODE_CONFIG;
 
 /// `Display` names it in messages.
 #[derive(Clone, Copy)]
-pub(crate) enum Source<'a> {
-    /// A file, which variables override.
-    File(&'a Path),
-    Environment,
+pub(crate) struct Source<'a> {
+    /// A file, which variables override; `None` if there are only variables.
+    pub(crate) file: Option<&'a Path>,
 }
 
 impl<'a> Source<'a> {
@@ -22,18 +21,11 @@ impl<'a> Source<'a> {
         let default = Path::new(NODE_CONFIG);
         // A file that exists but cannot be read must cause an error, also a dangling link.
         let found = || default.symlink_metadata().is_ok().then_some(default);
-        given.or_else(found).map_or(Self::Environment, Self::File)
-    }
-
-    pub(crate) const fn file(self) -> Option<&'a Path> {
-        match self {
-            Self::File(path) => Some(path),
-            Self::Environment => None,
-        }
+        Self { file: given.or_else(found) }
     }
 
     pub(super) fn load(self) -> Result<Loaded, ConfigError> {
-        let path = self.file();
+        let path = self.file;
         if let Some(config) = Config::load_if_alone(path)? {
             return Ok(Loaded { config, is_alone: true });
         }
@@ -49,9 +41,9 @@ pub(super) struct Loaded {
 
 impl fmt::Display for Source<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => write!(f, "{}", path.display()),
-            Self::Environment => f.write_str("the environment"),
+        match self.file {
+            Some(path) => write!(f, "{}", path.display()),
+            None => f.write_str("the environment"),
         }
     }
 }
