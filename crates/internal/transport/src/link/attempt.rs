@@ -92,22 +92,6 @@ impl Attempt {
         // The resolver has time limits of its own, and a late answer is better than none.
         let remote = self.resolve(&address, nth).await?;
         self.peer.record_host(Side::Client, remote.ip());
-        self.dial_remote(remote).await
-    }
-
-    async fn resolve(&self, address: &str, nth: usize) -> Result<SocketAddr, AttemptError> {
-        let found = tokio::net::lookup_host(address)
-            .await
-            .map_err(|source| AttemptError::Resolve { address: address.to_owned(), source })?;
-        let reachable: Vec<_> =
-            found.filter(|found| found.is_ipv4() || self.shared.local_addr.is_ipv6()).collect();
-        if reachable.is_empty() {
-            return Err(AttemptError::NoAddress { address: address.to_owned() });
-        }
-        Ok(reachable[nth % reachable.len()])
-    }
-
-    async fn dial_remote(&self, remote: SocketAddr) -> Result<Candidate, AttemptError> {
         let link = random::nonzero()?;
         // Dial one after the other, so that an unreachable peer costs only one timeout. Each step
         // has the whole time, because a slow link needs seconds for one handshake.
@@ -121,6 +105,18 @@ impl Attempt {
             self.finish(Candidate { control, data }).await
         };
         with_timeout(limit, remote, answers).await
+    }
+
+    async fn resolve(&self, address: &str, nth: usize) -> Result<SocketAddr, AttemptError> {
+        let found = tokio::net::lookup_host(address)
+            .await
+            .map_err(|source| AttemptError::Resolve { address: address.to_owned(), source })?;
+        let reachable: Vec<_> =
+            found.filter(|found| found.is_ipv4() || self.shared.local_addr.is_ipv6()).collect();
+        if reachable.is_empty() {
+            return Err(AttemptError::NoAddress { address: address.to_owned() });
+        }
+        Ok(reachable[nth % reachable.len()])
     }
 
     async fn dial_connection(
