@@ -47,6 +47,8 @@ struct Peer {
     /// `None` exactly while it is connected.
     silent_since: Option<Time>,
     last_received: Option<Time>,
+    /// When the first probe since its last message was sent.
+    probed: Option<Time>,
 }
 
 /// What a new view has replaced.
@@ -114,7 +116,11 @@ impl Cluster {
         let members = self.view.members.iter().filter_map(|member| member.incarnation);
         for peer in members.filter(|member| *member != self.local) {
             let silent_since = (!self.connected.contains(&peer)).then_some(now);
-            self.peers.entry(peer).or_insert(Peer { silent_since, last_received: None });
+            self.peers.entry(peer).or_insert(Peer {
+                silent_since,
+                last_received: None,
+                probed: None,
+            });
         }
         // Two generations may continue the same layouts in different ways, so the epoch of a
         // comparison in one says nothing about the other. Rule sealed-comparison (V6).
@@ -201,7 +207,19 @@ impl Cluster {
     pub(crate) fn note_received(&mut self, from: Incarnation, now: Time) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         peer.last_received = Some(now);
+        peer.probed = None;
         true
+    }
+
+    pub(crate) fn note_probed(&mut self, member: Incarnation, now: Time) {
+        if let Some(peer) = self.peers.get_mut(&member) {
+            peer.probed.get_or_insert(now);
+        }
+    }
+
+    /// For how many milliseconds the member has left a probe unanswered.
+    pub(crate) fn unanswered_ms(&self, member: Incarnation, now: Time) -> Option<u64> {
+        Some(now.since(self.peers.get(&member)?.probed?))
     }
 
     /// When the last message of the member arrived.

@@ -4,7 +4,7 @@ use session::{Incarnation, Time};
 
 use super::forwarded::OutgoingCommit;
 use crate::cluster::Cluster;
-use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS};
+use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS, SUSPECT_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::Options;
 use crate::outbox::{Outbox, PeerOutbox};
@@ -70,9 +70,8 @@ pub(crate) fn next_coordinator(
             // Rule sole-session (D14).
             true => {
                 let first = best.and_then(|owner| outbox.peer(owner));
-                let heard = best.and_then(|owner| cluster.last_received(owner)).unwrap_or_default();
                 now.since(outgoing.began) < first.map_or(STALLED_MS, PeerOutbox::stalled_ms)
-                    && !(creates_lease(commit) && first.is_some_and(|it| it.is_stalled(heard, now)))
+                    && !best.is_some_and(|owner| skips_owner(cluster, outbox, commit, owner, now))
             }
             false => outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS),
         };
@@ -83,6 +82,24 @@ pub(crate) fn next_coordinator(
     // An owner that is leaving gets them only if no other owner may (rule V12).
     let leaves = |owner: Incarnation| cluster.view.is_leaving(owner);
     other.filter(|other| !leaves(*other) || best.is_some_and(leaves))
+}
+
+/// True if this commit creates a lease, and the owner has stopped answering. All commands for a key
+/// wait for its lease.
+// Rule sole-session (D14).
+pub(crate) fn skips_owner(
+    cluster: &Cluster,
+    outbox: &Outbox,
+    commit: &Commit,
+    owner: Incarnation,
+    now: Time,
+) -> bool {
+    let heard = cluster.last_received(owner).unwrap_or_default();
+    let Some(peer) = outbox.peer(owner) else { return false };
+    // A node without a copy sends no batches. If no suspicion follows, its probe was only dropped.
+    let unanswered_ms = cluster.unanswered_ms(owner, now).unwrap_or(0);
+    creates_lease(commit)
+        && (peer.is_stalled(heard, now) || (peer.stalled_ms()..SUSPECT_MS).contains(&unanswered_ms))
 }
 
 /// True if the first owner executes this commit, because two owners at once could each accept

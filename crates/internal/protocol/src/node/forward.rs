@@ -3,7 +3,9 @@
 use session::{Incarnation, Time};
 
 use super::Node;
-use crate::commit::{ForwardState, Requester, ends_without_copy, may_begin, next_coordinator};
+use crate::commit::{
+    ForwardState, Requester, ends_without_copy, may_begin, next_coordinator, skips_owner,
+};
 use crate::event::{CommitOutcome, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use crate::liveness::ClockState;
@@ -74,6 +76,8 @@ impl Node {
                 if !self.forwarded_commits.may_return(target) {
                     self.finish_forward(number, CommitOutcome::Unknown);
                 }
+            } else if skips_owner(&self.cluster, &self.outbox, &outgoing.commit, target, now) {
+                self.finish_forward(number, CommitOutcome::Unknown);
             } else if outgoing.is_late(now)
                 && self.lanes.confirm_loss(target, Lane::Live, outgoing.sent)
                 && self.retry_budget.spend(now)
@@ -131,6 +135,7 @@ impl Node {
             if previous.is_some_and(|sent| !self.lanes.confirm_loss(owner, Lane::Live, sent)) {
                 continue;
             }
+            self.cluster.note_probed(owner, now);
             let have = have.clone();
             self.send(owner, Lane::Live, Message::Fetch { request: PROBE, key, have });
         }
