@@ -48,26 +48,10 @@ struct Load {
 
 pub(super) fn near(cluster: &Cluster) -> Result<()> {
     cluster.form(NODES)?;
-    // A node without a copy needs round trips for each command.
-    let share = if cluster.mode == Mode::AllToAll { 1 } else { 10 };
-    check_rate(cluster, Traffic::Transaction, 300 / share, 2 * MILLISECOND)?;
-    check_rate(cluster, Traffic::Script, 300 / share, 2 * MILLISECOND)?;
-    check_rate(cluster, Traffic::Expirations, 200 / share, 2 * MILLISECOND)?;
-    check_rate(cluster, Traffic::Index, 300 / share, MILLISECOND / 2)?;
-    check_queues_stay_short(cluster)
-}
-
-/// A shared connection keeps up with the full rate, also on a node without a copy.
-fn check_queues_stay_short(cluster: &Cluster) -> Result<()> {
-    cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
-    let load =
-        Load { traffic: Traffic::Expirations, connections: Connections::Shared, per_second: 200 };
-    let answers = load.run(cluster, || ()).into_iter().collect::<Result<Vec<_>>>()?;
-    let (median, slowest) = median_and_slowest(&answers);
-    let result = format!("{load:?}: {median:.1?}, at most {slowest:.1?}");
-    tracing::info!("{result}");
-    ensure!(slowest < SECOND / 2, result);
-    load.traffic.check(&answers)
+    check_rate(cluster, Traffic::Transaction, 300, 2 * MILLISECOND)?;
+    check_rate(cluster, Traffic::Script, 300, 2 * MILLISECOND)?;
+    check_rate(cluster, Traffic::Expirations, 200, 2 * MILLISECOND)?;
+    check_rate(cluster, Traffic::Index, 300, MILLISECOND / 2)
 }
 
 pub(super) fn far(cluster: &Cluster) -> Result<()> {
@@ -77,6 +61,19 @@ pub(super) fn far(cluster: &Cluster) -> Result<()> {
     check_rate(cluster, Traffic::Expirations, 200, 30 * MILLISECOND)?;
     check_rate(cluster, Traffic::Script, 300, 30 * MILLISECOND)?;
     check_rate(cluster, Traffic::Transaction, 300, 100 * MILLISECOND)
+}
+
+/// One node has no copy of the key, and one has none of its lease.
+pub(super) fn without_copy(cluster: &Cluster) -> Result<()> {
+    cluster.set("replication.mode", Mode::PrimaryBackup.to_string());
+    cluster.form(NODES)?;
+    // Each load has a new key, and so other owners.
+    for _ in 0..4 {
+        check_rate(cluster, Traffic::Index, 40, 30 * MILLISECOND)?;
+    }
+    check_rate(cluster, Traffic::Script, 300, 30 * MILLISECOND)?;
+    // A forwarded write waits for its owner, and the next owner then waits for its backup.
+    check_crashes(cluster, Traffic::Expirations, 3 * SECOND / 2)
 }
 
 /// No command fails, no queue grows, and the replies are those of Redis.
@@ -104,12 +101,18 @@ fn check_rate(
     Ok(())
 }
 
-/// A node crashes, perhaps with the lease. The other nodes do not wait until the lease expires.
+/// The steps of a command wait for a crashed node together, and not one after the other.
+// Tests rule sole-session (D14).
 pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);
-    cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
     cluster.form(NODES)?;
     let traffic = in_turn(cluster, &[Traffic::Expirations, Traffic::Transaction]);
+    check_crashes(cluster, traffic, SECOND / 2)
+}
+
+/// A node crashes, perhaps with the lease. The other nodes do not wait until the lease expires.
+fn check_crashes(cluster: &Cluster, traffic: Traffic, wait_max: Duration) -> Result<()> {
+    cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
     let load = Load { traffic, connections: Connections::Shared, per_second: 200 };
     for end in [End::Sigkill, End::PowerLoss] {
         for node in 0..NODES {
@@ -124,7 +127,7 @@ pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
             let (median, slowest) = median_and_slowest(&answers);
             let result = format!("{traffic:?}, {end:?}: {median:.1?}, at most {slowest:.1?}");
             tracing::info!("{result}");
-            ensure!(slowest < 3 * SECOND / 2, result);
+            ensure!(slowest < wait_max, result);
             cluster.start(node)?;
             cluster.await_health(HEALS_WITHIN)?;
         }

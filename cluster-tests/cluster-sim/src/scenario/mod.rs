@@ -18,6 +18,7 @@ mod members;
 mod memory;
 mod merges;
 mod outages;
+mod pipelines;
 mod replacements;
 mod required_acks;
 mod restores;
@@ -189,6 +190,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-busy", run: busy_keys::near },
     Scenario { name: "keys-busy-far", run: busy_keys::far },
     Scenario { name: "keys-busy-crash", run: busy_keys::crashes },
+    Scenario { name: "keys-busy-no-copy", run: busy_keys::without_copy },
+    Scenario { name: "keys-pipelines", run: pipelines::same_on_all_nodes },
     Scenario { name: "keys-logout", run: busy_keys::logouts },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },

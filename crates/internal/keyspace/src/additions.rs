@@ -124,6 +124,7 @@ impl<H: Host> Keyspace<H> {
             match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
                 // Other nodes add without the turn, and may lack only this addition.
                 Ok(Attempt::Written) if is_single && !amount.is_near_zero(value.as_deref()) => {
+                    self.close_snapshot(&KeyHash::of(key));
                     return self.confirm_edits().await.map(|()| sum);
                 }
                 Ok(Attempt::Written) => return Ok(sum),

@@ -40,8 +40,10 @@ impl<H: Host> Keyspace<H> {
         }
         distinct.sort_unstable();
         let until = Instant::now() + self.0.settings.wait_max;
+        let mut taker = self.clone();
+        taker.1.has_several_keys = distinct.len() > 1;
         for key in distinct {
-            turns.0.push(self.take_turn_until(key, until).await?);
+            turns.0.push(taker.take_turn_until(key, until).await?);
         }
         Ok(turns)
     }

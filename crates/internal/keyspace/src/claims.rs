@@ -60,11 +60,13 @@ impl<H: Host> Keyspace<H> {
         Claim { keys: self, key, without_turn, until: Instant::now() + wait, state }
     }
 
-    /// The claim of a command that adds or removes members. A node without a copy needs round trips
-    /// for each command, so with turns it would never work off the queue of a connection.
+    /// The claim of a command that adds or removes members. With neither a copy nor snapshots, a node
+    /// needs round trips for each command, so with turns it would never work off the queue of a
+    /// connection.
     pub(crate) fn claim_members<'a>(&'a self, key: Key<'a>) -> Claim<'a, H> {
         let mut claim = self.claim(key, WithoutTurn::Proceed);
         if self.arrived().elapsed() >= MEMBERS_QUEUED_MAX
+            && !self.may_take_snapshot()
             && self.read_local_key(&KeyHash::of(key), |_| Some(())).is_none()
         {
             claim.state = ClaimState::Decided(None);

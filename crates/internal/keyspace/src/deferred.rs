@@ -3,11 +3,12 @@
 //! An owner applies an edit at once, so its next command reads the result. Only the reply and the end
 //! of a lease must wait for the other owners. Creations and ends always wait.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use protocol::{ClockState, Commit};
 use session::reserved::EXPIRES_AT;
 use session::{Edit, SKEW_MS_MAX};
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::record::{self, Record, Role};
 use crate::sessions::KeyHash;
+use crate::turns::TurnPolicy;
 use crate::writing::Attempt;
 use crate::{Host, Keyspace, KeyspaceError, Kind, Result, Scope};
 
@@ -28,17 +30,17 @@ pub(crate) struct CommandState {
     /// The keys whose turns it has.
     turns: Mutex<Vec<KeyHash>>,
     has_missed_turn: AtomicBool,
-    may_defer: bool,
+    pub(crate) may_defer: bool,
     deferred: Mutex<Vec<Deferred>>,
 }
 
 impl CommandState {
     pub(crate) fn turns(&self) -> MutexGuard<'_, Vec<KeyHash>> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turns.lock()
     }
 
     pub(crate) fn deferred(&self) -> MutexGuard<'_, Vec<Deferred>> {
-        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deferred.lock()
     }
 }
 
@@ -57,6 +59,12 @@ impl<H: Host> Keyspace<H> {
             Some(CommandState { arrived: Some(arrived), .. }) => *arrived,
             Some(_) | None => Instant::now(),
         }
+    }
+
+    /// True for the command of a client that is no part of a script, and has no turn.
+    pub(crate) fn is_single_without_turn(&self) -> bool {
+        let Some(command) = &self.1.command else { return false };
+        self.1.turns == TurnPolicy::EachCommand && command.turns().is_empty()
     }
 
     /// Waits until all owners have the edits of this command. If a record has ended meanwhile, its
@@ -97,7 +105,7 @@ impl<H: Host> Keyspace<H> {
         } else {
             !expires_soon && matches!(record.role, Role::Data(Kind::Set | Kind::SortedSet))
         };
-        command.may_defer && is_safe && record::is_lasting(&record.data) && self.executes(record)
+        command.may_defer && is_safe && record::is_lasting(&record.data)
     }
 
     /// Makes only one attempt, because a second one could overtake the next command.
@@ -116,7 +124,7 @@ impl<H: Host> Keyspace<H> {
 
     /// True if this node applies or refuses an edit of the record at once.
     // Rule owners-write (N2).
-    fn executes(&self, record: &Record) -> bool {
+    pub(crate) fn executes(&self, record: &Record) -> bool {
         self.host().read_own_copies(record.id, |node| {
             let is_current = node.store().version(record.id).covers_all(&record.data.version);
             is_current && node.is_member() && node.clock() == ClockState::Right

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
-use session::{Edit, SessionKey, SessionLimits, Time, UserName};
+use session::{Edit, Incarnation, SessionKey, SessionLimits, Time, UserName};
 use tokio::sync::broadcast::Receiver;
 
 use crate::{Message, Result, WeakKeyspace};
@@ -33,6 +33,17 @@ pub trait Host: Clone + Send + Sync + 'static {
 
     /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
+
+    /// True for the process of this node.
+    fn is_own_process(&self, _process: Incarnation) -> bool {
+        false
+    }
+
+    /// Asks a process for a sign of life. True if it is no connected peer, or if it has left an earlier
+    /// call unanswered for as long as a write would wait.
+    fn misses_probe(&self, _process: Incarnation) -> bool {
+        false
+    }
 
     /// The first page of a range, from the nodes that may have a part of it.
     fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;

@@ -12,7 +12,9 @@
 //! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
 //!            migration and inspection serve a move from a Redis, and operators
 //! atomicity  turns lets the scripts, transactions and deciding commands of one key run one at a time
+//!            leases passes the turns from node to node
 //!            deferred lets the next of them run before the other owners have answered
+//!            snapshots does that for a node without a copy
 //!            claims takes a turn for one command, batches for a script or a transaction
 //!            provisional keeps their keys from staying without an expiry
 //! records    reading and writing find and change them; sweep and upgrade replace them
@@ -39,6 +41,7 @@ mod host;
 mod inspection;
 mod keys;
 mod large_sets;
+mod leases;
 mod limits;
 mod locks;
 mod migration;
@@ -48,6 +51,7 @@ mod reading;
 mod record;
 mod sessions;
 mod sets;
+mod snapshots;
 mod sorted_sets;
 mod strings;
 mod sweep;
@@ -60,9 +64,11 @@ mod writing;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use session::Time;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 pub use self::batches::{Batch, Turns};
 pub use self::events::Message;
@@ -88,6 +94,8 @@ struct Scope {
     takes_over: bool,
     /// True if a new lease need only reach its first owner, with which it may be lost.
     skips_backups: bool,
+    /// True while it takes the turns of several keys.
+    has_several_keys: bool,
     command: Option<Arc<deferred::CommandState>>,
     /// Only the handle of a [`Batch`] has it.
     provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,
@@ -103,8 +111,11 @@ struct Inner<H: Host> {
     /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
     additions: Vec<Mutex<()>>,
     queues: turns::Queues<H>,
-    /// How long the creation of the last lease took: a round trip or two.
-    lease_creation_ms: AtomicU64,
+    snapshots: snapshots::Snapshots,
+    /// When an owner has last refused a write for lack of memory.
+    last_full: parking_lot::Mutex<Option<Instant>>,
+    yielded: leases::YieldedLeases,
+    lease_creation_time: parking_lot::Mutex<Option<Duration>>,
     large_sets: large_sets::LargeSets,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
@@ -287,7 +298,10 @@ impl<H: Host> Keyspace<H> {
             is_final: Box::new(is_final),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: turns::Queues::default(),
-            lease_creation_ms: AtomicU64::new(0),
+            snapshots: snapshots::Snapshots::default(),
+            last_full: None.into(),
+            yielded: leases::YieldedLeases::default(),
+            lease_creation_time: None.into(),
             large_sets: large_sets::LargeSets::default(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),

@@ -108,8 +108,8 @@ pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
 /// creation. Passing it on takes about as long on a fast network.
 pub(crate) const WANTED_LEASE_SHARED_FOR: Duration = Duration::from_millis(5);
 
-/// How often a waiting node signs one lease. A holder that has crashed does not acknowledge that.
-pub(crate) const LEASE_SIGNED_EVERY: Duration = Duration::from_millis(50);
+/// How often a waiting node probes the holder and the owners of a lease that lasts unusually long.
+pub(crate) const LEASE_PROBED_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a node keeps a lease for the next script of a client on the same machine.
 pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);
@@ -129,9 +129,16 @@ pub(crate) const EXACT_ADDITIONS_MAX: u128 = 20;
 /// a part of `resp.wait_max`.
 pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// On a node without a copy, a command for members takes no turn once it has waited this long to
-/// begin, as on a busy connection. The replies for sessions wait behind it there.
+/// With neither a copy nor snapshots, a command for members takes no turn once it has waited this long
+/// to begin, as on a busy connection. The replies for sessions wait behind it there.
 pub(crate) const MEMBERS_QUEUED_MAX: Duration = Duration::from_millis(100);
+
+/// Bytes of the edits of several commands in one commit. They fit into the smallest frame.
+pub(crate) const GROUP_BYTES_MAX: usize = 64 << 10;
+
+/// After a write has found memory full, a node takes no snapshots for this long. An owner refuses a
+/// group of edits as a whole, but removals and expiries must still work.
+pub(crate) const FULL_REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
 /// How often a command that waits for its turn looks whether it still needs the turn.
 pub(crate) const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -158,5 +165,5 @@ const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
 const _: () =
     assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
 const _: () = assert!(LEASE_MS > 2 * LEASE_RENEWED_AFTER.as_millis() as u64 + SKEW_MS_MAX);
-const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);
+const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX && GROUP_BYTES_MAX / 16 <= EDITS_MAX);
 const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

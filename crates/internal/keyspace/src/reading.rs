@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 use session::Slot;
 use tokio::time::{sleep, timeout};
@@ -125,6 +126,13 @@ impl<H: Host> Keyspace<H> {
     /// Unlike [`entry`](Self::entry), it does not wait for processes outside of the cluster.
     pub(crate) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<Lookup> {
         let hash = KeyHash::of(key);
+        if let Some(snapshot) = self.snapshot(&hash)
+            && let Some(entry) =
+                Box::pin(self.in_time(self.read_snapshot(&snapshot, key).map(Ok))).await?
+        {
+            self.expect_expiry_of(key, &entry);
+            return Ok(Lookup { entry, is_certain: true });
+        }
         let local = self.read_local_key(&hash, |local| Some(FoundRecords::among(local, |_| true)));
         let mut found = match local {
             Some(found) if found.meets(needs) => found,

@@ -20,6 +20,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
 use crate::sessions::{RecordData, RecordId};
+use crate::snapshots::SharedSnapshot;
 use crate::{Key, Kind};
 
 /// The expiry of a key that has none.
@@ -197,13 +198,15 @@ pub(crate) struct Record {
     pub(crate) id: RecordId,
     pub(crate) data: RecordData,
     pub(crate) role: Role,
+    /// The snapshot from which it was read.
+    pub(crate) snapshot: Option<SharedSnapshot>,
 }
 
 impl Record {
     /// `None` if the session is no record.
     pub(crate) fn new(id: RecordId, data: RecordData) -> Option<Self> {
         let (role, _) = identity(&data)?;
-        Some(Self { id, data, role })
+        Some(Self { id, data, role, snapshot: None })
     }
 
     pub(crate) fn name(&self) -> &[u8] {

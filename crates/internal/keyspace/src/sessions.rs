@@ -26,6 +26,7 @@ use session::{
     SessionKey, Slot, Time, UserName, VersionVector,
 };
 use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
 
 use crate::reading::FoundRecords;
 use crate::record::{self, Record};
@@ -146,6 +147,10 @@ impl<H: Host> Keyspace<H> {
         hash: &KeyHash,
         read: impl FnOnce(&LocalRecords<'_, H>) -> Option<R>,
     ) -> Option<R> {
+        // A node that has just become an owner may still lack the edits of its snapshot.
+        if self.snapshot(hash).is_some() {
+            return None;
+        }
         let host = self.host();
         let ids = hash.record_ids();
         let user = Some(&hash.0);
@@ -208,6 +213,7 @@ impl<H: Host> Keyspace<H> {
         let session =
             NewSession { key: id, user: hash.0, life_ms: RECORD_LIFE_MS_MAX, edits, level };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
+        self.outdate_snapshot(id, adds(edits));
         if outcome == CommitOutcome::TooManySessions {
             return Ok(Creation::AlreadyExists);
         }
@@ -232,7 +238,10 @@ impl<H: Host> Keyspace<H> {
                 Ok(Attempt::Written)
             }
             CommitOutcome::Gone => Ok(Attempt::Conflict),
-            CommitOutcome::Full => Err(KeyspaceError::Full),
+            CommitOutcome::Full => {
+                *self.0.last_full.lock() = Some(Instant::now());
+                Err(KeyspaceError::Full)
+            }
             CommitOutcome::Refused(error) => Err(refusal(error)),
             CommitOutcome::Unavailable(_)
             | CommitOutcome::Unknown
@@ -250,7 +259,7 @@ pub(crate) const fn record_ids_of_slot(slot: u16) -> RangeInclusive<RecordId> {
     SessionKey(first.to_be_bytes())..=SessionKey(last.to_be_bytes())
 }
 
-fn refusal(error: &EditError) -> KeyspaceError {
+pub(crate) fn refusal(error: &EditError) -> KeyspaceError {
     match error {
         EditError::TooLarge { bytes, max } => KeyspaceError::TooLarge(format!(
             "the value is too large for a session: the key would take {bytes} bytes, and the limit is {max}"

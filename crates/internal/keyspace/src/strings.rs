@@ -86,7 +86,7 @@ impl<H: Host> Keyspace<H> {
             let LocalString::OnlyRecord(id, data) = LocalString::of(key, local) else {
                 return None;
             };
-            Some(Record { id, data: data.clone(), role: STRING })
+            Some(Record { id, data: data.clone(), role: STRING, snapshot: None })
         })?;
         let now = self.now();
         let expiry = expiry.resolve(record.expiry(), now, self.host());
@@ -273,6 +273,10 @@ impl<H: Host> Keyspace<H> {
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];
+        if !replaced.is_empty() {
+            // The old value must stay if an owner refuses the new one.
+            self.confirm_edits().await?;
+        }
         if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.data)) {
             // The latest string counts anyway, and an end waits long for a node that has crashed.
             for record in replaced {

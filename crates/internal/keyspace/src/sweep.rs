@@ -9,7 +9,8 @@ use session::{SKEW_MS_MAX, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
 use crate::limits::{
-    EMPTY_REUSED_MS, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS, THOROUGH_SWEEP_EVERY,
+    EMPTY_REUSED_MS, LEASE_RENEWED_AFTER, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS,
+    THOROUGH_SWEEP_EVERY,
 };
 use crate::reading::Needs;
 use crate::record::Record;
@@ -30,6 +31,8 @@ pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {
             if is_thorough && step == 0 {
                 keyspace.0.large_sets.forget_unused();
             }
+            keyspace.0.snapshots.write().retain(|_, snapshot| snapshot.strong_count() > 0);
+            keyspace.0.yielded.lock().retain(|_, (_, ended)| ended.elapsed() < LEASE_RENEWED_AFTER);
             let mut due = Due::default();
             for slot in step * STEP_SLOTS..(step + 1) * STEP_SLOTS {
                 keyspace.find_due(slot, is_thorough, &mut due);

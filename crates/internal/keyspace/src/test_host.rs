@@ -27,8 +27,10 @@ pub(crate) struct TestHost {
     now: Arc<Mutex<Time>>,
     life_ms_max: Arc<Mutex<u64>>,
     evicts_keys: bool,
-    /// If false, a test can make claims, but cannot read.
+    /// If false, this handle must fetch the records.
     pub(crate) has_copies: bool,
+    /// The number of edits in each commit for which a command has waited.
+    pub(crate) commits: Arc<Mutex<Vec<usize>>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
 }
@@ -60,6 +62,7 @@ impl TestHost {
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
             has_copies: true,
+            commits: Arc::default(),
             acknowledgements: Arc::default(),
         }
     }
@@ -148,8 +151,16 @@ impl Host for TestHost {
         self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
     }
 
-    async fn read_range(&self, _: &KeyRange) -> Result<RangePage> {
-        unreachable!("this node has all copies")
+    async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
+        assert!(!self.has_copies, "this node has all copies");
+        self.with_node(|node, now| {
+            node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
+            loop {
+                if let Event::RangeRead(_, page) = node.poll_event().unwrap() {
+                    return Ok(page.unwrap());
+                }
+            }
+        })
     }
 
     async fn read_session(&self, _: SessionKey) -> OpenOutcome {
@@ -172,6 +183,7 @@ impl Host for TestHost {
     }
 
     async fn commit(&self, commit: Commit, _: Duration) -> CommitOutcome {
+        self.commits.lock().push(commit.edits.len());
         let outcome = self.execute(commit);
         if self.acknowledgements.try_lock().is_err() {
             drop(self.acknowledgements.lock().await);

@@ -1,39 +1,27 @@
 //! Lets the scripts, transactions and deciding commands of one key run one at a time in the whole
 //! cluster. Below, a script stands for all three.
 //!
-//! The scripts of one node wait in a queue. The first of them takes a *lease* for the node: a record
-//! that is created as by `SET NX`, and that expires if the node crashes. The following scripts use the
-//! same lease, which saves their round trips, until it is time to let the other nodes in.
-//!
-//! A node that waits *signs* the record of the present lease with the time since which it waits. The
-//! holder then ends its lease early, and the node with the earliest time takes the next one. Exclusion
-//! does not depend on signatures, and nodes of release 0.3.1 neither write nor read them.
+//! The scripts of one node wait in a queue. The first of them takes a [lease](crate::leases) for the
+//! node. The following scripts use the same lease, which saves their round trips, until it is time to
+//! let the other nodes in.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use protocol::limits::STALLED_MS;
-use protocol::{Ack, Commit, Lifecycle, StateRef};
-use session::reserved::{EXPIRES_AT, RECORD_IDENTITY};
-use session::{AttributeName, Edit, Time, VersionVector};
+use protocol::{Ack, Commit, Lifecycle};
+use session::reserved::EXPIRES_AT;
+use session::{AttributeName, Edit, Time};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::deferred::Deferred;
-use crate::entry::Entry;
-use crate::limits::{
-    LEASE_LINGER, LEASE_MS, LEASE_POLL_MAX, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR,
-    LEASE_SIGNED_EVERY, PAUSE_MIN, WANTED_LEASE_SHARED_FOR,
-};
-use crate::record::{self, MEMBERS, Record, Role};
-use crate::sessions::{KeyHash, RecordId};
-use crate::writing::{Attempt, Creation, NewRecord, editing};
-use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, Scope};
+use crate::leases::Lease;
+use crate::limits::{LEASE_LINGER, LEASE_MS, LEASE_RENEWED_AFTER};
+use crate::sessions::KeyHash;
+use crate::writing::Attempt;
+use crate::{Host, Key, Keyspace, Result, Scope};
 
 /// The right to run one script, with the handle of that script. Dropping it lets the next one run.
 pub struct Turn<H: Host>(OwnedMutexGuard<Queue<H>>, Keyspace<H>);
@@ -57,6 +45,7 @@ pub(crate) type Queues<H> = std::sync::Mutex<BTreeMap<KeyHash, Weak<Mutex<Queue<
 pub(crate) struct Queue<H: Host> {
     keys: Keyspace<H>,
     hash: KeyHash,
+    database: u8,
     lease: Option<Lease>,
     /// The signature of this node, while it waits for a lease.
     waits_since: Option<Time>,
@@ -64,27 +53,6 @@ pub(crate) struct Queue<H: Host> {
     edits: Option<Deferred>,
     /// True until a script comes that must not run without its turn.
     skips_backups: bool,
-}
-
-struct Lease {
-    record: RecordId,
-    version: VersionVector,
-    /// When its creation was confirmed.
-    taken: Instant,
-    /// How long its creation took. Other nodes need up to twice as long to take the next lease.
-    creation_time: Duration,
-    /// When its expiry was last computed.
-    renewed: Instant,
-    expiry: Time,
-    /// True if another node had the lease before. A node without a copy sees no signatures.
-    has_waited: bool,
-}
-
-impl Lease {
-    /// On a slow network a lease is shared for longer, or most of the time would go into passing it on.
-    fn shared_for(&self) -> Duration {
-        (10 * self.creation_time).clamp(LEASE_SHARED_FOR, LEASE_RENEWED_AFTER)
-    }
 }
 
 impl<H: Host> Keyspace<H> {
@@ -126,29 +94,32 @@ impl<H: Host> Keyspace<H> {
         until: Instant,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Turn<H>> {
-        let arrived = self.arrived();
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
             return Err(self.miss_turn());
         };
-        let mut ended = None;
         let needs_backups = queue.skips_backups && !self.1.skips_backups;
         if let Some(lease) = &queue.lease
-            && (needs_backups || !self.may_share(lease, arrived))
+            && (needs_backups || !self.may_share(lease))
         {
             if let Some(edits) = queue.edits.clone()
-                && timeout_at(until, edits).await.is_err()
+                && timeout_at(until, self.probing_if_slow(&queue.hash, Some(lease.record), edits))
+                    .await
+                    .is_err()
             {
                 return Err(self.miss_turn());
             }
-            self.end_lease(lease);
-            ended = queue.lease.take().filter(|_| !needs_backups);
+            self.end_lease(&queue.hash, lease, !needs_backups);
+            queue.lease = None;
         }
         if queue.lease.is_none() {
             queue.skips_backups &= self.1.skips_backups;
             let is_wanted = || Instant::now() < until && is_wanted();
-            queue.lease = self.wait_for_lease(&mut queue, ended, is_wanted).await?;
+            let since = *queue.waits_since.get_or_insert(self.host().cluster_time());
+            queue.lease =
+                self.wait_for_lease(&queue.hash, since, queue.skips_backups, is_wanted).await?;
             queue.waits_since = None;
         }
+        let _ = timeout_at(until, Box::pin(self.renew_snapshot(&mut queue))).await;
         // The client may have given up and repeated the script, which would run twice.
         if Instant::now() > until {
             return Err(self.miss_turn());
@@ -160,23 +131,16 @@ impl<H: Host> Keyspace<H> {
         Ok(Turn(queue, self.clone()))
     }
 
-    /// While other nodes wait, a lease serves little more than the scripts that have waited for it.
-    fn may_share(&self, lease: &Lease, arrived: Instant) -> bool {
-        let is_signed = self.host().read_own_copies(lease.record, |node| {
-            Some(record::elements(node.store().session(lease.record)?).next().is_some())
-        });
-        let is_wanted = is_signed.flatten().unwrap_or(lease.has_waited);
-        // The first lease of a burst decides its winners, before other claims run out of time.
-        let open_for = if lease.has_waited { Duration::ZERO } else { 4 * lease.creation_time };
-        lease.taken.elapsed() < lease.shared_for()
-            && !self.has_lease_ended(lease.record)
-            && (!is_wanted || arrived < lease.taken + open_for.max(WANTED_LEASE_SHARED_FOR))
-    }
-
-    fn has_lease_ended(&self, lease: RecordId) -> bool {
-        self.host().read_own_copies(lease, |node| {
-            matches!(node.store().get(lease), Some(StateRef::Ended(_)))
-        }) == Some(true)
+    /// The commands of a quiet key need no snapshot, and each learns the outcome of its own write.
+    async fn renew_snapshot(&self, queue: &mut Queue<H>) {
+        let Some(lease) = &mut queue.lease else { return };
+        // By itself, a command needs a read and the creation of the lease.
+        let has_queued = self.arrived().elapsed() > 4 * self.lease_creation_time();
+        if !self.may_take_snapshot() {
+            self.close_snapshot(&queue.hash);
+        } else if has_queued || lease.has_waited || lease.snapshot.is_some() {
+            lease.snapshot = self.take_snapshot(&queue.hash, queue.database).await;
+        }
     }
 
     fn queue_of(&self, key: Key<'_>) -> Arc<Mutex<Queue<H>>> {
@@ -189,6 +153,7 @@ impl<H: Host> Keyspace<H> {
         let queue = Queue {
             keys,
             hash: hash.clone(),
+            database: key.database,
             lease: None,
             waits_since: None,
             edits: None,
@@ -197,131 +162,6 @@ impl<H: Host> Keyspace<H> {
         let queue = Arc::new(Mutex::new(queue));
         queues.insert(hash, Arc::downgrade(&queue));
         queue
-    }
-
-    /// Lets a node go first that has waited longer, and any node after the own lease has `ended`,
-    /// unless that node leaves the lease free. `None` if there is no memory for a lease.
-    async fn wait_for_lease(
-        &self,
-        queue: &mut Queue<H>,
-        ended: Option<Lease>,
-        is_wanted: impl Fn() -> bool,
-    ) -> Result<Option<Lease>> {
-        let mut keys = self.plain();
-        keys.1.skips_backups = queue.skips_backups;
-        let name = format!("turn:{}", queue.hash.as_str());
-        let key = Key { database: DATABASES, name: name.as_bytes() };
-        let signature = queue.waits_since.get_or_insert_with(|| keys.now()).0.to_be_bytes();
-        let creation_time = Duration::from_millis(self.0.lease_creation_ms.load(Ordering::Relaxed));
-        let left_free_for = 2 * (creation_time.min(LEASE_SHARED_FOR) + LEASE_POLL_MAX);
-        let mut present = ended.map(|lease| lease.record);
-        let mut is_next = present.is_none();
-        let mut has_waited = false;
-        let mut has_failed = false;
-        let mut first_seen = Instant::now();
-        let mut last_seen = first_seen;
-        let mut next_signature = first_seen;
-        while is_wanted() {
-            let entry = match keys.entry_to_write(key).await {
-                Err(KeyspaceError::Unavailable) => Entry::default(),
-                entry => entry?,
-            };
-            if let Some(other) = entry.live.first() {
-                // After a pause of this node, the holder only seems to be silent.
-                if last_seen.elapsed() > 2 * LEASE_SIGNED_EVERY {
-                    first_seen = Instant::now();
-                }
-                last_seen = Instant::now();
-                if present.replace(other.id) != Some(other.id) {
-                    has_waited = true;
-                    first_seen = last_seen;
-                    next_signature = last_seen;
-                }
-                is_next =
-                    has_waited && record::elements(&other.data).all(|it| it >= &signature[..]);
-                if self.may_take_over(other, first_seen) {
-                    self.start_ending(other);
-                } else if next_signature <= last_seen {
-                    next_signature = last_seen + LEASE_SIGNED_EVERY;
-                    let edit = Edit::Insert(MEMBERS, signature.as_slice().into());
-                    self.host().commit_detached(editing(other, vec![edit]));
-                    if first_seen < last_seen {
-                        self.probe_owners(&queue.hash);
-                    }
-                }
-            } else if is_next || last_seen.elapsed() >= left_free_for {
-                let mut attempt = pin!(keys.try_lease(key, &entry, has_waited));
-                let taken = match timeout(Duration::from_millis(STALLED_MS), &mut attempt).await {
-                    Ok(taken) => taken,
-                    // The first owner may have crashed. The next steps need not each wait for it.
-                    Err(_) => {
-                        self.probe_owners(&queue.hash);
-                        if let Some(lease) = present
-                            && self.has_lease_ended(lease)
-                        {
-                            // The repeated end probes the owners in the shard of the leases.
-                            self.start_ending_id(lease, VersionVector::new());
-                        }
-                        attempt.await
-                    }
-                };
-                match taken {
-                    Ok(Some(lease)) => return Ok(Some(lease)),
-                    Ok(None) => {}
-                    // If the record exists in spite of the error, it expires.
-                    Err(KeyspaceError::Unavailable) => has_failed = true,
-                    Err(KeyspaceError::Full) => return Ok(None),
-                    Err(error) => return Err(error),
-                }
-            }
-            sleep((first_seen.elapsed() / 16).clamp(PAUSE_MIN, LEASE_POLL_MAX)).await;
-        }
-        Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
-    }
-
-    /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
-    fn end_lease(&self, lease: &Lease) {
-        self.start_ending_id(lease.record, lease.version.clone());
-    }
-
-    /// Writes the name of a key again. Each shard notices a silent owner by itself, so the first write
-    /// after a takeover would otherwise wait for the crashed holder once more.
-    fn probe_owners(&self, hash: &KeyHash) {
-        let record = self.read_local_key(hash, |local| {
-            local.iter().find_map(|(id, data)| Record::new(id, data.clone()))
-        });
-        let Some(record) = record else { return };
-        let Some(name) = record.data.attributes.register(RECORD_IDENTITY) else { return };
-        let edit = Edit::SetRegister(AttributeName::from_static(RECORD_IDENTITY), name.into());
-        self.host().commit_detached(editing(&record, vec![edit]));
-    }
-
-    /// True if writes no longer wait for the holder, which has not acknowledged the signatures.
-    fn may_take_over(&self, lease: &Record, first_seen: Instant) -> bool {
-        let holder = lease.data.header.created.incarnation;
-        let now = self.host().local_time();
-        self.1.takes_over
-            && first_seen.elapsed() >= Duration::from_millis(STALLED_MS)
-            && self.host().read_own_copies(lease.id, |it| it.is_silent(holder, now)) == Some(true)
-    }
-
-    /// `None` if another node was first.
-    async fn try_lease(
-        &self,
-        key: Key<'_>,
-        entry: &Entry,
-        has_waited: bool,
-    ) -> Result<Option<Lease>> {
-        let renewed = Instant::now();
-        let expiry = self.now().plus(LEASE_MS);
-        let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
-        let Creation::Done(record, version) = self.create_sole(new, entry).await? else {
-            return Ok(None);
-        };
-        let taken = Instant::now();
-        let creation_time = taken - renewed;
-        self.0.lease_creation_ms.store(creation_time.as_millis() as u64, Ordering::Relaxed);
-        Ok(Some(Lease { record, version, taken, creation_time, renewed, expiry, has_waited }))
     }
 }
 
@@ -388,7 +228,7 @@ impl<H: Host> Turn<H> {
 impl<H: Host> Drop for Queue<H> {
     fn drop(&mut self) {
         if let Some(lease) = &self.lease {
-            self.keys.end_lease(lease);
+            self.keys.end_lease(&self.hash, lease, self.keys.is_lease_wanted(lease));
         }
         let mut queues = self.keys.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
         // Another script may have begun a new queue meanwhile.
@@ -400,7 +240,11 @@ impl<H: Host> Drop for Queue<H> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::KeyspaceError;
+    use crate::limits::PAUSE_MIN;
     use crate::test_host::TestHost;
 
     const KEY: Key<'static> = Key { database: 0, name: b"attempts" };
@@ -459,7 +303,7 @@ mod tests {
         let [here, there] = [host.keyspace(), host.keyspace()];
         let mut turn = here.take_turn_until(KEY, soon()).await.unwrap();
         assert!(turn.keep().await);
-        there.end_lease(turn.0.lease.as_ref().unwrap());
+        there.end_lease(&turn.0.hash, turn.0.lease.as_ref().unwrap(), false);
         let _rival = there.take_turn_until(KEY, soon()).await.unwrap();
         assert!(!turn.keep().await);
         turn.finish();
@@ -477,23 +321,6 @@ mod tests {
         let turn = script.take_turn_until(KEY, soon()).await.unwrap();
         assert_ne!(turn.0.lease.as_ref().unwrap().record, first);
         assert!(!turn.0.skips_backups);
-    }
-
-    #[test]
-    fn a_lease_that_was_slow_to_take_is_shared_for_longer() {
-        let now = Instant::now();
-        for (creation_ms, shared_ms) in [(1, 100), (50, 500), (200, 1_000)] {
-            let lease = Lease {
-                record: session::SessionKey([0; RecordId::BYTES]),
-                version: VersionVector::new(),
-                taken: now,
-                creation_time: Duration::from_millis(creation_ms),
-                renewed: now,
-                expiry: Time::default(),
-                has_waited: false,
-            };
-            assert_eq!(lease.shared_for(), Duration::from_millis(shared_ms));
-        }
     }
 
     #[tokio::test]

@@ -135,7 +135,7 @@ impl<H: Host> Keyspace<H> {
             if creation != Creation::AlreadyExists {
                 return Ok(creation);
             }
-            let entry = self.look_up(new.key, Needs::AnyRecord).await?.entry;
+            let entry = self.entry_to_write(new.key).await?;
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
@@ -180,34 +180,47 @@ impl<H: Host> Keyspace<H> {
 
     /// Edits a record. The edits may be repeated, unless one adds.
     pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<Attempt> {
-        if self.may_defer(record, &edits) {
-            check_size(&edits)?;
+        check_size(&edits)?;
+        if let Some(snapshot) = &record.snapshot {
+            return Box::pin(self.edit_snapshot(snapshot, record, edits)).await;
+        }
+        if self.may_defer(record, &edits) && self.executes(record) {
             return Box::pin(self.defer(record, editing(record, edits))).await;
         }
         self.commit_edits(editing(record, edits)).await
     }
 
-    /// The same for a commit from [`editing`].
+    /// The same for a commit from [`editing`], whose size the caller has checked.
     pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
-        check_size(&commit.edits)?;
-        if adds(&commit.edits) {
-            return Box::pin(self.commit_once(commit)).await;
-        }
-        let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
-        match self.attempt_of(&outcome) {
-            Err(KeyspaceError::Unavailable) => Box::pin(self.commit_once(commit)).await,
-            attempt => attempt,
-        }
+        let (id, adds) = (commit.key, adds(&commit.edits));
+        let outcome = self.commit_with_retry(commit).await;
+        self.finish_write(id, adds, &outcome)
     }
 
-    /// The last or only attempt of an edit.
+    /// Makes a second attempt after an owner has failed, unless an edit adds.
+    pub(crate) async fn commit_with_retry(&self, commit: Commit) -> CommitOutcome {
+        if !adds(&commit.edits) {
+            let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
+            if !matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
+                return outcome;
+            }
+        }
+        Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await
+    }
+
+    /// Makes one attempt.
     pub(crate) async fn commit_once(&self, commit: Commit) -> Result<Attempt> {
-        let adds = adds(&commit.edits);
+        let (id, adds) = (commit.key, adds(&commit.edits));
         let outcome = self.host().commit(commit, COMMIT_TIMEOUT).await;
-        if adds && outcome == CommitOutcome::Unknown {
+        self.finish_write(id, adds, &outcome)
+    }
+
+    fn finish_write(&self, id: RecordId, adds: bool, outcome: &CommitOutcome) -> Result<Attempt> {
+        self.outdate_snapshot(id, adds);
+        if adds && *outcome == CommitOutcome::Unknown {
             return Err(KeyspaceError::Uncertain);
         }
-        self.attempt_of(&outcome)
+        self.attempt_of(outcome)
     }
 
     /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
@@ -246,12 +259,10 @@ impl<H: Host> Keyspace<H> {
         // The record may be a lock that guards these edits. The reply reports their failure.
         let _ = self.confirm_edits().await;
         let commit = ending(id, context, reason);
-        match self.attempt_of(&self.host().commit(commit.clone(), COMMIT_TIMEOUT).await) {
+        match self.commit_once(commit.clone()).await {
             // It may have been forwarded to an owner that has crashed. A repeated renaming would
             // take the first one for that of another command.
-            Err(KeyspaceError::Unavailable) if reason != RENAMED => {
-                self.attempt_of(&self.host().commit(commit, COMMIT_TIMEOUT).await)
-            }
+            Err(KeyspaceError::Unavailable) if reason != RENAMED => self.commit_once(commit).await,
             attempt => attempt,
         }
     }
@@ -263,6 +274,7 @@ impl<H: Host> Keyspace<H> {
 
     pub(crate) fn start_ending_id(&self, id: RecordId, context: VersionVector) {
         self.host().commit_detached(ending(id, context, DISCARDED));
+        self.outdate_snapshot(id, false);
     }
 
     /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
@@ -270,7 +282,7 @@ impl<H: Host> Keyspace<H> {
     // Rule unrestored-is-not-absent (J7).
     pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
         let commit = KeyHash::of(key).ending_all(now.minus(2 * SKEW_MS_MAX));
-        self.attempt_of(&Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await).map(drop)
+        Box::pin(self.commit_once(commit)).await.map(drop)
     }
 
     /// Ends records, in this order.

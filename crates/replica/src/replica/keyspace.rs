@@ -10,7 +10,7 @@ pub use ::keyspace::{
 use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
 use parking_lot::Mutex;
 use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
-use session::{SessionKey, Time};
+use session::{Incarnation, SessionKey, Time};
 use tokio::sync::broadcast::Receiver;
 
 use crate::cluster::driver::Creation;
@@ -148,6 +148,14 @@ impl Host for Replica {
 
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
         self.shared.driver.read_own_copies(key, read)
+    }
+
+    fn is_own_process(&self, process: Incarnation) -> bool {
+        self.shared.driver.is_own_process(process)
+    }
+
+    fn misses_probe(&self, process: Incarnation) -> bool {
+        self.shared.driver.misses_probe(process)
     }
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {

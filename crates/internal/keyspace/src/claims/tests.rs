@@ -80,12 +80,15 @@ async fn bound_members_queued_max() {
     let queued = Instant::now() - MEMBERS_QUEUED_MAX;
     // In the future, so that a slow test does not age the command.
     let fresh = Instant::now() + 1_000 * MEMBERS_QUEUED_MAX;
-    for (has_copies, arrived, takes_turn) in
-        [(true, queued, true), (false, fresh, true), (false, queued, false)]
-    {
+    for (has_copies, may_defer, arrived, takes_turn) in [
+        (true, false, queued, true),
+        (false, true, queued, true),
+        (false, false, fresh, true),
+        (false, false, queued, false),
+    ] {
         let mut host = TestHost::new();
         host.has_copies = has_copies;
-        let command = host.keyspace().for_clients().for_command(arrived, true);
+        let command = host.keyspace().for_clients().for_command(arrived, may_defer);
         assert_eq!(command.claim_members(KEY).is_pending(), takes_turn);
     }
 }

@@ -35,7 +35,7 @@ fn record(role: Role, created_ms: u64, expiry: Time, content: &[Edit]) -> Record
     };
     let id = SessionKey(u128::from(created_ms).to_be_bytes());
     let edits = [&KEY.first_edits(role, expiry), content].concat();
-    written(Record { id, data: Session::new(header), role }, created_ms + 1, &edits)
+    written(Record { id, data: Session::new(header), role, snapshot: None }, created_ms + 1, &edits)
 }
 
 fn string(created_ms: u64, expiry: Time, value: &str) -> Record {

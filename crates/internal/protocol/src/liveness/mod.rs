@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use session::{Incarnation, Time};
 
-use crate::limits::{HEARTBEAT_MS, SUSPECT_MS, TICK_MS};
+use crate::limits::{HEARTBEAT_MS, STALLED_MS, STALLED_ROUND_TRIPS, SUSPECT_MS, TICK_MS};
 use crate::membership::MemberName;
 pub use clock::ClockState;
 use health::Health;
@@ -88,6 +88,8 @@ struct Peer {
     /// For a distant peer: since when a message from it is expected, and when it is probed next.
     expected: Option<(Time, Time)>,
     heard: Time,
+    /// When [`Liveness::misses_probe`] has sent the probe that is still unanswered.
+    probed: Option<Time>,
     /// When it became suspected.
     suspected: Option<Time>,
     /// Factor for its timeout, at least 1.
@@ -107,6 +109,7 @@ impl Peer {
             is_neighbour,
             expected: None,
             heard: now,
+            probed: None,
             suspected: None,
             timeout_factor: 1,
             steady: now,
@@ -299,6 +302,19 @@ impl Liveness {
         }
     }
 
+    /// Asks a process for a heartbeat. True if it is not connected, or if it has left an earlier call
+    /// unanswered for as long as a write would wait (rule C1).
+    pub fn misses_probe(&mut self, process: Incarnation, round_trip_ms: u64, now: Time) -> bool {
+        let found = self.peers.iter_mut().find(|(_, peer)| peer.incarnation == process);
+        let Some((name, peer)) = found else { return true };
+        if peer.probed.is_none() {
+            let probe = Heartbeat { sent: now, echo: None };
+            self.events.push_back(LivenessEvent::Send(name.clone(), probe));
+        }
+        let probed = *peer.probed.get_or_insert(now);
+        now.since(probed) >= STALLED_MS + STALLED_ROUND_TRIPS * round_trip_ms
+    }
+
     /// Sends heartbeats and suspects silent peers. Call it every [`TICK_MS`] milliseconds, or at
     /// the end of an [idle period](Self::begin_idle).
     pub fn handle_tick(&mut self, now: Time) {
@@ -441,6 +457,7 @@ impl Liveness {
         };
         peer.heard = now;
         peer.expected = None;
+        peer.probed = None;
         if peer.suspected.take().is_some() {
             self.events.push_back(LivenessEvent::Reachable(name.clone(), peer.incarnation));
         }

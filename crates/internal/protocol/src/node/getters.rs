@@ -152,16 +152,6 @@ impl Node {
         self.cluster.is_reachable(peer)
     }
 
-    /// True if `process` is another one, for which writes do not wait: it is suspected, removed, or
-    /// has stopped answering (rule C1).
-    #[must_use]
-    pub fn is_silent(&self, process: Incarnation, now: Time) -> bool {
-        let last_received = self.cluster.last_received(process).unwrap_or_default();
-        let is_stalled =
-            self.outbox.peer(process).is_some_and(|it| it.is_stalled(last_received, now));
-        process != self.cluster.local && (is_stalled || !self.is_reachable(process))
-    }
-
     /// True if `peer` may lack changes of the session, according to the outbox.
     #[must_use]
     pub fn may_lack(&self, peer: Incarnation, key: SessionKey) -> bool {

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use keyspace::{MESSAGES_WAITING_MAX, Message};
 use protocol::wire::{Frame, Publication};
 use protocol::{Event, KeyRange, Node, RangePage};
-use session::SessionKey;
+use session::{Incarnation, SessionKey};
 use tokio::sync::broadcast;
 
-use super::Driver;
+use super::{Driver, millis};
 use crate::limits::OPEN_TIMEOUT;
 
 impl Driver {
@@ -21,6 +21,20 @@ impl Driver {
             return None;
         }
         self.read_shard(key, |node| node.serves_alone(key).then(|| read(node)))?
+    }
+
+    pub(crate) fn is_own_process(&self, process: Incarnation) -> bool {
+        self.peers.own_incarnation(&self.peers.cluster().view) == Some(process)
+    }
+
+    /// Probes a process. True if it is no peer, or has left a probe unanswered.
+    pub(crate) fn misses_probe(&self, process: Incarnation) -> bool {
+        let round_trip = self.peers.name_of(process).and_then(|it| self.endpoint.round_trip(&it));
+        let mut is_silent = false;
+        self.with_cluster(|cluster, now| {
+            is_silent = cluster.liveness.misses_probe(process, round_trip.map_or(0, millis), now);
+        });
+        is_silent
     }
 
     /// Waits while this process starts; false if it has not become a member in time.

@@ -1,0 +1,247 @@
+//! Passes the [turns](crate::turns) of a key from node to node. A *lease* is a record that is created
+//! as by `SET NX`, and that expires if its holder crashes.
+//!
+//! A node that waits *signs* the record of the present lease with the time since which it waits. The
+//! holder then ends its lease early, and the node with the earliest time takes the next one. Exclusion
+//! does not depend on signatures, and nodes of release 0.3.1 neither write nor read them.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::join;
+use parking_lot::Mutex;
+use protocol::StateRef;
+use protocol::limits::STALLED_MS;
+use session::reserved::RECORD_IDENTITY;
+use session::{AttributeName, Edit, Time, VersionVector};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::entry::Entry;
+use crate::limits::{
+    LEASE_MS, LEASE_POLL_MAX, LEASE_PROBED_EVERY, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
+    WANTED_LEASE_SHARED_FOR,
+};
+use crate::record::{self, MEMBERS, Record, Role};
+use crate::sessions::{KeyHash, RecordId};
+use crate::snapshots::SharedSnapshot;
+use crate::writing::{Creation, NewRecord, editing};
+use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+
+pub(crate) struct Lease {
+    pub(crate) record: RecordId,
+    pub(crate) version: VersionVector,
+    /// When its creation was confirmed.
+    taken: Instant,
+    /// When its expiry was last computed.
+    pub(crate) renewed: Instant,
+    pub(crate) expiry: Time,
+    /// True if another node had the lease before. A node without a copy sees no signatures.
+    pub(crate) has_waited: bool,
+    pub(crate) snapshot: Option<SharedSnapshot>,
+}
+
+/// The leases that this node has lately ended for the sake of other nodes, and when.
+pub(crate) type YieldedLeases = Mutex<BTreeMap<KeyHash, (RecordId, Instant)>>;
+
+impl<H: Host> Keyspace<H> {
+    /// While other nodes wait, a lease serves little more than the scripts that have waited for it.
+    pub(crate) fn may_share(&self, lease: &Lease) -> bool {
+        let open_for = match (lease.has_waited, &lease.snapshot) {
+            // The first lease of a burst decides its winners, before other claims run out of time.
+            (false, _) => WANTED_LEASE_SHARED_FOR.max(4 * self.lease_creation_time()),
+            (true, None) => WANTED_LEASE_SHARED_FOR,
+            // A later script would need another snapshot.
+            (true, Some(_)) => Duration::ZERO,
+        };
+        lease.taken.elapsed() < shared_for(self.lease_creation_time())
+            && !self.has_lease_ended(lease.record)
+            && (self.arrived() < lease.taken + open_for || !self.is_lease_wanted(lease))
+    }
+
+    pub(crate) fn is_lease_wanted(&self, lease: &Lease) -> bool {
+        let is_signed = self.host().read_own_copies(lease.record, |node| {
+            Some(record::elements(node.store().session(lease.record)?).next().is_some())
+        });
+        is_signed.flatten().unwrap_or(lease.has_waited)
+    }
+
+    pub(crate) fn has_lease_ended(&self, lease: RecordId) -> bool {
+        self.host().read_own_copies(lease, |node| {
+            matches!(node.store().get(lease), Some(StateRef::Ended(_)))
+        }) == Some(true)
+    }
+
+    /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
+    pub(crate) fn end_lease(&self, hash: &KeyHash, lease: &Lease, yields: bool) {
+        self.close_snapshot(hash);
+        if yields {
+            self.0.yielded.lock().insert(hash.clone(), (lease.record, Instant::now()));
+        }
+        self.start_ending_id(lease.record, lease.version.clone());
+    }
+
+    /// Lets a node go first that has waited longer, and any node after this one has yielded, unless
+    /// that node leaves the lease free. `None` if there is no memory for a lease.
+    pub(crate) async fn wait_for_lease(
+        &self,
+        hash: &KeyHash,
+        waits_since: Time,
+        skips_backups: bool,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<Option<Lease>> {
+        let mut keys = self.plain();
+        keys.1.skips_backups = skips_backups;
+        let name = format!("turn:{}", hash.as_str());
+        let key = Key { database: DATABASES, name: name.as_bytes() };
+        let signature = waits_since.0.to_be_bytes();
+        let left_free_for = 2 * (self.lease_creation_time() + LEASE_POLL_MAX);
+        let (mut present, yielded_at) = self.0.yielded.lock().remove(hash).unzip();
+        let mut is_next = present.is_none();
+        let mut has_waited = false;
+        let mut has_failed = false;
+        let mut is_overdue = false;
+        let mut first_seen = Instant::now();
+        let mut last_seen = yielded_at.unwrap_or(first_seen);
+        let mut next_probe = first_seen + self.usual_lease_time();
+        while is_wanted() {
+            // A node without a copy of the lease tries while it looks, or it would lose each race.
+            let is_held = self.read_local_key(&KeyHash::of(key), |it| Some(it.iter().count() > 0));
+            let tries =
+                !is_held.unwrap_or(is_overdue) && (is_next || last_seen.elapsed() >= left_free_for);
+            let attempt =
+                async { if tries { keys.try_lease(key, has_waited).await } else { Ok(None) } };
+            let both = join(keys.entry_to_write(key), attempt);
+            let (entry, taken) = self.probing_if_slow(hash, present, both).await;
+            match taken {
+                Ok(Some(lease)) => return Ok(Some(lease)),
+                Ok(None) => {}
+                // If the record exists in spite of the error, it expires.
+                Err(KeyspaceError::Unavailable) => has_failed = true,
+                Err(KeyspaceError::Full) if entry.as_ref().is_ok_and(Entry::exists) => {}
+                Err(KeyspaceError::Full) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+            let entry = match entry {
+                Err(KeyspaceError::Unavailable) => Entry::default(),
+                entry => entry?,
+            };
+            if let Some(other) = entry.live.first() {
+                last_seen = Instant::now();
+                if present.replace(other.id) != Some(other.id) {
+                    has_waited = true;
+                    first_seen = last_seen;
+                    next_probe = last_seen + self.usual_lease_time();
+                    let edit = Edit::Insert(MEMBERS, signature.as_slice().into());
+                    self.host().commit_detached(editing(other, vec![edit]));
+                }
+                is_next =
+                    has_waited && record::elements(&other.data).all(|it| it >= &signature[..]);
+                if next_probe <= last_seen {
+                    next_probe = last_seen + LEASE_PROBED_EVERY;
+                    self.probe_owners(hash, present);
+                    if self.may_end(other, first_seen) {
+                        self.start_ending(other);
+                    }
+                }
+            }
+            is_overdue = entry.exists() && first_seen.elapsed() >= self.usual_lease_time();
+            let fell_asleep = Instant::now();
+            sleep((first_seen.elapsed() / 16).clamp(PAUSE_MIN, LEASE_POLL_MAX)).await;
+            // After a pause of this node, the holder only seems to be silent.
+            if fell_asleep.elapsed() > 2 * LEASE_PROBED_EVERY {
+                first_seen = Instant::now();
+            }
+        }
+        Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
+    }
+
+    /// A lease of this node is left over: its creation seemed to fail, or its end was lost.
+    fn may_end(&self, lease: &Record, first_seen: Instant) -> bool {
+        let holder = lease.data.header.created.incarnation;
+        self.host().is_own_process(holder)
+            || (self.1.takes_over
+                && self.host().misses_probe(holder)
+                && first_seen.elapsed() >= Duration::from_millis(STALLED_MS))
+    }
+
+    /// `None` if another node was first.
+    async fn try_lease(&self, key: Key<'_>, has_waited: bool) -> Result<Option<Lease>> {
+        let renewed = Instant::now();
+        let expiry = self.now().plus(LEASE_MS);
+        let new = NewRecord { key, role: Role::Data(Kind::String), expiry, content: Vec::new() };
+        let Creation::Done(record, version) = self.create_sole(new, &Entry::default()).await?
+        else {
+            return Ok(None);
+        };
+        let taken = Instant::now();
+        // A creation that has waited for a crashed node says nothing about the network.
+        let mut estimate = self.0.lease_creation_time.lock();
+        let before = estimate.unwrap_or(LEASE_SHARED_FOR);
+        *estimate = Some((taken - renewed).min(2 * before + LEASE_POLL_MAX));
+        Ok(Some(Lease { record, version, taken, renewed, expiry, has_waited, snapshot: None }))
+    }
+
+    /// How long the creation of a lease takes: a round trip or two.
+    pub(crate) fn lease_creation_time(&self) -> Duration {
+        self.0.lease_creation_time.lock().unwrap_or_default()
+    }
+
+    /// A wanted lease lasts about this long: its creation, a snapshot, a commit and its end.
+    fn usual_lease_time(&self) -> Duration {
+        4 * self.lease_creation_time() + LEASE_POLL_MAX
+    }
+
+    /// Waits for a step that may itself wait for a crashed node.
+    pub(crate) async fn probing_if_slow<T>(
+        &self,
+        hash: &KeyHash,
+        lease: Option<RecordId>,
+        step: impl Future<Output = T>,
+    ) -> T {
+        let mut step = pin!(step);
+        if let Ok(outcome) = timeout(self.usual_lease_time(), &mut step).await {
+            return outcome;
+        }
+        self.probe_owners(hash, lease);
+        step.await
+    }
+
+    /// Repeats a write of the key and one of its lease. Each shard notices a silent owner by itself,
+    /// so the next step would otherwise wait for a crashed node once more.
+    fn probe_owners(&self, hash: &KeyHash, lease: Option<RecordId>) {
+        let of_key = self.read_local_key(hash, |local| Some(local.iter().next()?.0));
+        for id in of_key.into_iter().chain(lease) {
+            let record = self
+                .host()
+                .read_own_copies(id, |node| Record::new(id, node.store().session(id)?.clone()));
+            if let Some(Some(record)) = record
+                && let Some(name) = record.data.attributes.register(RECORD_IDENTITY)
+            {
+                let edit =
+                    Edit::SetRegister(AttributeName::from_static(RECORD_IDENTITY), name.into());
+                self.host().commit_detached(editing(&record, vec![edit]));
+            } else if lease == Some(id) && self.has_lease_ended(id) {
+                self.start_ending_id(id, VersionVector::new());
+            }
+        }
+    }
+}
+
+/// On a slow network a lease is shared for longer, or most of the time would go into passing it on.
+fn shared_for(creation_time: Duration) -> Duration {
+    (10 * creation_time).clamp(LEASE_SHARED_FOR, LEASE_RENEWED_AFTER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_that_was_slow_to_take_is_shared_for_longer() {
+        for (creation_ms, shared_ms) in [(1, 100), (50, 500), (200, 1_000)] {
+            let shared = shared_for(Duration::from_millis(creation_ms));
+            assert_eq!(shared, Duration::from_millis(shared_ms));
+        }
+    }
+}
