@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::entry::Entry;
 use crate::limits::{
-    LEASE_MS, LEASE_POLL_MAX, LEASE_PROBED_EVERY, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, PAUSE_MIN,
-    WANTED_LEASE_SHARED_FOR,
+    CLAIM_WAIT_MAX, LEASE_MS, LEASE_POLL_MAX, LEASE_PROBED_EVERY, LEASE_RENEWED_AFTER,
+    LEASE_SHARED_FOR, PAUSE_MIN, WANTED_LEASE_SHARED_FOR,
 };
 use crate::record::{self, MEMBERS, Record, Role};
 use crate::sessions::{KeyHash, RecordId};
@@ -95,7 +95,8 @@ impl<H: Host> Keyspace<H> {
         let name = format!("turn:{}", hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };
         let signature = waits_since.0.to_be_bytes();
-        let left_free_for = 2 * (self.lease_creation_time() + LEASE_POLL_MAX);
+        let left_free_for =
+            (2 * (self.lease_creation_time() + LEASE_POLL_MAX)).min(CLAIM_WAIT_MAX / 3);
         let (mut present, yielded_at) = self.0.yielded.lock().remove(hash).unzip();
         let mut is_next = present.is_none();
         let mut has_waited = false;
@@ -127,6 +128,12 @@ impl<H: Host> Keyspace<H> {
                 entry => entry?,
             };
             if let Some(other) = entry.live.first() {
+                // After a pause of this node, the holder only seems to be silent.
+                if last_seen.elapsed()
+                    > Duration::from_millis(STALLED_MS) + self.lease_creation_time()
+                {
+                    first_seen = Instant::now();
+                }
                 last_seen = Instant::now();
                 if present.replace(other.id) != Some(other.id) {
                     has_waited = true;
@@ -146,12 +153,7 @@ impl<H: Host> Keyspace<H> {
                 }
             }
             is_overdue = entry.exists() && first_seen.elapsed() >= self.usual_lease_time();
-            let fell_asleep = Instant::now();
             sleep((first_seen.elapsed() / 16).clamp(PAUSE_MIN, LEASE_POLL_MAX)).await;
-            // After a pause of this node, the holder only seems to be silent.
-            if fell_asleep.elapsed() > 2 * LEASE_PROBED_EVERY {
-                first_seen = Instant::now();
-            }
         }
         Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
     }

@@ -133,7 +133,8 @@ pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 /// to begin, as on a busy connection. The replies for sessions wait behind it there.
 pub(crate) const MEMBERS_QUEUED_MAX: Duration = Duration::from_millis(100);
 
-/// Bytes of the edits of several commands in one commit. They fit into the smallest frame.
+/// Bytes of the edits of several commands in one commit. They fit into the smallest frame, and reach
+/// an owner long before the lease expires. A further command waits for them.
 pub(crate) const GROUP_BYTES_MAX: usize = 64 << 10;
 
 /// After a write has found memory full, a node takes no snapshots for this long. An owner refuses a

@@ -5,7 +5,7 @@
 //! edits change the snapshot at once, and reach an owner as a group commit. Forwarded commits can
 //! overtake each other, so each record has only one on its way.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt as _;
@@ -45,10 +45,16 @@ pub(crate) struct Snapshot {
 struct Draft {
     /// The record with all edits, but with the last version that an owner has reported.
     record: Record,
-    /// The edits of each commit that is yet to be sent.
-    groups: VecDeque<Vec<Edit>>,
+    /// The edits of the next commit.
+    unsent: Vec<Edit>,
     /// The outcome of the last commit. It fails if an earlier commit has failed.
     last: Option<Deferred>,
+}
+
+impl Draft {
+    fn has_room_for(&self, edits: &[Edit]) -> bool {
+        self.unsent.iter().chain(edits).map(Edit::size_bytes).sum::<usize>() <= GROUP_BYTES_MAX
+    }
 }
 
 impl Snapshot {
@@ -117,7 +123,7 @@ impl<H: Host> Keyspace<H> {
         snapshot.is_fetched = !found.may_lack;
         for record in found.records {
             snapshot.clock = snapshot.clock.max(record.data.version.newest());
-            let draft = Draft { record, groups: VecDeque::new(), last: None };
+            let draft = Draft { record, unsent: Vec::new(), last: None };
             snapshot.drafts.insert(draft.record.id, draft);
         }
         Some(shared.clone())
@@ -168,22 +174,18 @@ impl<H: Host> Keyspace<H> {
             && self.may_defer(record, &edits)
             && let mut snapshot = shared.lock()
             && snapshot.serves(self.arrived())
+            && snapshot.draft(record.id).has_room_for(&edits)
         {
             self.apply(&mut snapshot, record.id, &edits)?;
             let draft = snapshot.draft(record.id);
-            if let Some(group) = draft.groups.back_mut()
-                && group.iter().chain(&edits).map(Edit::size_bytes).sum::<usize>()
-                    <= GROUP_BYTES_MAX
-            {
-                group.extend(edits);
-            } else {
-                draft.groups.push_back(edits);
+            if draft.unsent.is_empty() {
                 let commit =
                     self.plain().commit_group(shared.clone(), record.id, draft.last.take());
                 let task =
                     tokio::spawn(commit).map(|it| it.unwrap_or(Err(KeyspaceError::Unavailable)));
                 draft.last = Some(task.boxed().shared());
             }
+            draft.unsent.extend(edits);
             command.deferred().extend(draft.last.clone());
             return Ok(Attempt::Written);
         }
@@ -223,7 +225,7 @@ impl<H: Host> Keyspace<H> {
             // The other waiting commands join this commit, which saves them a second one.
             sleep(self.lease_creation_time() / 16).await;
         }
-        let edits = shared.lock().draft(id).groups.pop_front().unwrap_or_default();
+        let edits = std::mem::take(&mut shared.lock().draft(id).unsent);
         let sets_expiry = edits.iter().any(|edit| edit.name().as_str() == EXPIRES_AT);
         let commit = editing(&shared.lock().draft(id).record, edits);
         let outcome = self.commit_with_retry(commit).await;

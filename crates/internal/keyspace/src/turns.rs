@@ -114,7 +114,9 @@ impl<H: Host> Keyspace<H> {
         if queue.lease.is_none() {
             queue.skips_backups &= self.1.skips_backups;
             let is_wanted = || Instant::now() < until && is_wanted();
-            let since = *queue.waits_since.get_or_insert(self.host().cluster_time());
+            let waited_ms = self.arrived().elapsed().as_millis() as u64;
+            let since =
+                *queue.waits_since.get_or_insert(self.host().cluster_time().minus(waited_ms));
             queue.lease =
                 self.wait_for_lease(&queue.hash, since, queue.skips_backups, is_wanted).await?;
             queue.waits_since = None;

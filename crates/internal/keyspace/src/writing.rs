@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::reading::Needs;
 use crate::record::{Record, Role};
 use crate::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
-use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, count};
+use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, count};
 
 /// The pauses of a command that starts again because one of its records has ended.
 pub(crate) struct Restarts(Duration);
@@ -120,11 +120,23 @@ impl<H: Host> Keyspace<H> {
         self.end_all(&entry.empty, EXPIRED).await?;
         new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
         let first = new.random_id();
-        match self.create_as(first, &new, FIRST_ATTEMPT).await {
-            // It may have been forwarded to an owner that has crashed.
-            Err(KeyspaceError::Unavailable) => Box::pin(self.create_sole_again(&new, first)).await,
-            created => created,
+        let created = self.create_as(first, &new, FIRST_ATTEMPT).await;
+        if created != Err(KeyspaceError::Unavailable) {
+            return created;
         }
+        // It may have been forwarded to an owner that has crashed.
+        let created = Box::pin(self.create_sole_again(&new, first)).await;
+        if new.key.database == DATABASES
+            && !matches!(created, Ok(Creation::Done(id, _)) if id == first)
+        {
+            // An owner that was only slow may yet create the first lease, which nobody would end.
+            let keys = self.plain();
+            tokio::spawn(async move {
+                tokio::time::sleep(FIRST_ATTEMPT).await;
+                keys.start_ending_id(first, VersionVector::new());
+            });
+        }
+        created
     }
 
     /// The second attempt. It is also refused if the attempt with the id `first` has taken effect.

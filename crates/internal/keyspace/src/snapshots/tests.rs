@@ -12,7 +12,7 @@ use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, Turns};
 
 const KEY: Key<'static> = Key { database: 0, name: b"key" };
-const MEMORY_BYTES: usize = 200_000;
+const MEMORY_BYTES: usize = GROUP_BYTES_MAX / 2;
 const MOMENT: Duration = Duration::from_millis(10);
 
 /// An owner and a node without a copy, which share one store.
@@ -151,8 +151,7 @@ async fn bound_group_bytes_max() {
     for byte in 0..5 {
         set(&script, &vec![byte; GROUP_BYTES_MAX / 3]).await.unwrap();
     }
-    script.confirm_edits().await.unwrap();
-    assert_eq!(*nodes.host.commits.lock(), [2, 2, 1]);
+    assert_eq!(*nodes.host.commits.lock(), [2, 1, 1, 1]);
     assert_eq!(get(&nodes.owner).await[0], 4);
 }
 
