@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use session::{Time, Timestamp, VersionVector};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -99,7 +99,7 @@ impl<H: Host> Keyspace<H> {
             if is_small || local.may_lack() {
                 return None;
             }
-            let mut sets = self.0.large_sets.lock();
+            let mut sets = self.0.large_sets.0.lock();
             let set = sets.entry(hash.clone()).or_default();
             set.update(local.iter());
             set.select(wanted, local, now)
@@ -115,11 +115,7 @@ impl<H: Host> Keyspace<H> {
 impl LargeSets {
     /// Drops the summaries of the sets that no command has used since the last call.
     pub(crate) fn forget_unused(&self) {
-        self.lock().retain(|_, set| std::mem::take(&mut set.is_used));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyHash, LargeSet>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|_, set| std::mem::take(&mut set.is_used));
     }
 }
 

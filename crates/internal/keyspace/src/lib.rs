@@ -98,7 +98,7 @@ struct Scope {
     has_several_keys: bool,
     command: Option<Arc<deferred::CommandState>>,
     /// Only the handle of a [`Batch`] has it.
-    provisional: Option<Arc<std::sync::Mutex<provisional::Provisional>>>,
+    provisional: Option<Arc<parking_lot::Mutex<provisional::Provisional>>>,
 }
 
 /// A handle that keeps neither the keyspace nor its node running.

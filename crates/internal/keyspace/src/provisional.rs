@@ -12,9 +12,9 @@
 //! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
+use parking_lot::MutexGuard;
 use session::Time;
 
 use crate::entry::Entry;
@@ -249,7 +249,7 @@ impl<H: Host> Keyspace<H> {
 
     /// `None` outside of a script or a transaction.
     fn provisional(&self) -> Option<MutexGuard<'_, Provisional>> {
-        Some(self.1.provisional.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.1.provisional.as_ref()?.lock())
     }
 }
 

@@ -206,7 +206,7 @@ async fn only_the_summaries_of_sets_in_use_stay() {
     sets.forget_unused();
     run(&keys, "SISMEMBER", 0).await;
     sets.forget_unused();
-    assert!(sets.lock().keys().eq([&KeyHash::of(SET)]));
+    assert!(sets.0.lock().keys().eq([&KeyHash::of(SET)]));
 }
 
 #[tokio::test]
