@@ -93,16 +93,7 @@ impl<H: Host> Keyspace<H> {
             }
             claim.wait().await?;
         }
-        self.add_amount(key, field, amount, until).await
-    }
 
-    async fn add_amount(
-        &self,
-        key: Key<'_>,
-        field: Option<&[u8]>,
-        amount: Amount,
-        until: Instant,
-    ) -> Result<Number> {
         let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.0.additions[lock].lock()).await;
         let _guard = locked.map_err(|_| self.miss_turn())?;
