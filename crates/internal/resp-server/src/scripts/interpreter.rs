@@ -9,7 +9,7 @@ use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use resp::{Reply, Script, script_digest};
 
-use super::workers::Port;
+use super::workers::{Port, Task};
 use super::{Limit, ScriptError, patterns, values};
 use crate::limits::{
     IDLE_LUA_BYTES_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
@@ -65,25 +65,16 @@ impl Interpreter {
         Self { port: Rc::new(port), meter: Rc::new(meter), state: None }
     }
 
-    /// Fails if the text is no Lua.
-    pub(super) fn check(&mut self, text: &[u8]) -> Result<(), ScriptError> {
-        self.with_state(|state| state.compile(text).map(drop))
-    }
-
-    pub(super) fn run(&mut self, text: &[u8], script: &Script) -> Result<Reply, ScriptError> {
-        self.with_state(|state| state.run(text, script))
-    }
-
-    fn with_state<T>(
-        &mut self,
-        work: impl FnOnce(&mut State) -> Result<T, ScriptError>,
-    ) -> Result<T, ScriptError> {
+    pub(super) fn run(&mut self, task: &Task) -> Result<Reply, ScriptError> {
         self.meter.reset();
         let mut state = match self.state.take() {
             Some(state) => state,
             None => State::new(&self.port, &self.meter)?,
         };
-        let result = work(&mut state);
+        let result = match task {
+            Task::Compile(text) => state.compile(text).map(|_| Reply::OK),
+            Task::Run(text, script) => state.run(text, script),
+        };
         let reached = self.meter.reached.get();
         // Closing a state calls finalizers, which the checks must not stop.
         self.meter.reset();

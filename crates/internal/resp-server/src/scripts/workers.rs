@@ -138,10 +138,7 @@ fn work(tasks: &mpsc::Receiver<Task>, port: Port) {
     let outputs = port.outputs.clone();
     let mut interpreter = Interpreter::new(port);
     for task in tasks {
-        let result = match task {
-            Task::Compile(text) => interpreter.check(&text).map(|()| Reply::OK),
-            Task::Run(text, script) => interpreter.run(&text, &script),
-        };
+        let result = interpreter.run(&task);
         if outputs.send(Output::Done(result)).is_err() {
             return;
         }
