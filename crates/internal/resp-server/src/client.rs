@@ -239,44 +239,39 @@ impl Client {
 
     fn begin(&mut self, Waiting { command, request, size, part }: Waiting) {
         let Self { database, protocol, .. } = *self;
-        if let Ok(command) = &command
-            && let Some(refusal) = self.prohibition(command)
-        {
+        let command = match command {
+            Ok(command) => command,
+            Err(error) => return self.refuse(&error.into()),
+        };
+        if let Some(refusal) = self.prohibition(&command) {
             return self.refuse(&refusal);
         }
         let (part, keys) = part.unzip();
-        let call = request.and_then(|request| {
-            Some(Call {
-                database,
-                protocol,
-                request,
-                command: command.clone().ok()?,
-                part: part.clone(),
-            })
-        });
         let mut further_names = Vec::new();
-        let (name, command) = match command {
-            Ok(Command::Key(name, KeyCommand::Get))
-                if part.is_none() && self.answer_locally(&name) =>
-            {
+        let name = match command {
+            Command::Key(name, KeyCommand::Get) if part.is_none() && self.answer_locally(&name) => {
                 return;
             }
-            Ok(Command::Key(name, command)) => {
-                (Some((database, name.clone())), Command::Key(name, command))
-            }
-            Ok(Command::Keyspace(command)) => {
-                let distinct = BTreeSet::from_iter(pipelined_keys(&command));
+            Command::Key(ref name, _) => Some((database, name.clone())),
+            Command::Keyspace(ref command) => {
+                let distinct = BTreeSet::from_iter(pipelined_keys(command));
                 further_names.extend(distinct.into_iter().map(|name| (database, name.clone())));
-                (further_names.pop(), Command::Keyspace(command))
+                further_names.pop()
             }
-            Ok(Command::Connection(command)) => {
+            Command::Connection(command) => {
                 return match self.run(command, size) {
                     Ok(replies) => replies.iter().for_each(|reply| self.reply(reply)),
                     Err(refusal) => self.refuse(&refusal),
                 };
             }
-            Err(error) => return self.refuse(&error.into()),
         };
+        let call = request.map(|request| Call {
+            database,
+            protocol,
+            request,
+            command: command.clone(),
+            part: part.clone(),
+        });
         let keys = keys.unwrap_or_else(|| self.new_handle());
         let confirmation = Some(execute::confirmation(self.shared.clone(), keys.clone(), &command));
         let work = execute::work(self.shared.clone(), keys, database, command, part);
