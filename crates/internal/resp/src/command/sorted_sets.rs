@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::ops::{Bound, RangeBounds as _};
+use std::ops::Bound;
 
 use bytes::Bytes;
 
@@ -95,12 +95,6 @@ impl fmt::Display for Score {
 
 impl ScoreRange {
     const ALL: Self = Self(Bound::Unbounded, Bound::Unbounded);
-
-    /// True if the score is within both bounds.
-    #[must_use]
-    pub fn contains(self, score: f64) -> bool {
-        self.bounds().contains(&score)
-    }
 
     /// The lower and the upper bound.
     #[must_use]
