@@ -153,10 +153,10 @@ fn load_identity(folder: &Path, cluster: Option<&ClusterName>) -> Result<Operato
 
 /// Opens a connection and runs a command on it. Closes the connection afterwards, because a node
 /// serves few operators at once, and would notice the end of this process only after a timeout.
-fn run(
+fn run<T>(
     open: impl Future<Output = Result<Operator>>,
-    command: impl AsyncFnOnce(&Operator) -> Result<ExitCode>,
-) -> Result<ExitCode> {
+    command: impl AsyncFnOnce(&Operator) -> Result<T>,
+) -> Result<T> {
     runtime(Builder::new_current_thread())?.block_on(async {
         let operator = open.await?;
         let done = command(&operator).await;

@@ -20,11 +20,8 @@ pub(super) fn end_everybody(args: &OperateArgs, command: &EverybodyArgs) -> Resu
     let keys = if command.keep_keys { PortKeys::Keep } else { PortKeys::Delete };
     if !command.yes {
         // On a connection of its own: a node disconnects an operator who is slow to answer.
-        let mut effect = String::new();
-        run(Operator::connect(args), async |operator| {
-            effect = describe_effect(operator, keys).await?;
-            Ok(ExitCode::SUCCESS)
-        })?;
+        let effect =
+            run(Operator::connect(args), async |operator| describe_effect(operator, keys).await)?;
         if !io::stdin().is_terminal() {
             return Err(format!("this would {effect}; to continue, add --yes").into());
         }
@@ -81,17 +78,11 @@ fn is_confirmed(input: impl BufRead) -> bool {
 /// whether a Redis has the keys.
 async fn connect_to_port(args: &OperateArgs, keys: PortKeys) -> Result<Operator> {
     let named = Operator::connect(args).await?;
-    match other_node_with_port(args, &named, keys).await {
-        Ok(None) => Ok(named),
-        Ok(Some(address)) => {
-            named.close().await;
-            Operator::connect_at(args, &address).await
-        }
-        Err(error) => {
-            named.close().await;
-            Err(error)
-        }
-    }
+    let Some(address) = other_node_with_port(args, &named, keys).await.transpose() else {
+        return Ok(named);
+    };
+    named.close().await;
+    Operator::connect_at(args, &address?).await
 }
 
 async fn other_node_with_port(
