@@ -7,11 +7,11 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::process::ExitCode;
 
+use futures_util::future::join_all;
 use replica::operate::{
     Answer, Holding, Request, SLOTS, SessionCount, SessionRequest, describe_holdings,
 };
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
 use transport::{Limits, OperatorIdentity};
 
 use super::{Operator, ask, everybody, identity, keys, run, text};
@@ -290,15 +290,9 @@ pub(super) async fn ask_each(
         return Ok(BTreeMap::new());
     }
     let identity = identity(args)?;
-    let mut answers = JoinSet::new();
-    for (name, address) in addresses {
-        let (identity, request) = (identity.clone(), request.clone());
-        answers.spawn(async move {
-            let answer = ask_at(&identity, &name, &address, &request).await;
-            (name, answer)
-        });
-    }
-    Ok(answers.join_all().await.into_iter().collect())
+    let asked = addresses.iter().map(|(name, address)| ask_at(&identity, name, address, request));
+    let answers = join_all(asked).await;
+    Ok(addresses.into_keys().zip(answers).collect())
 }
 
 async fn ask_at(identity: &OperatorIdentity, name: &str, at: &str, request: &Request) -> Answer {
