@@ -15,19 +15,22 @@ use crate::run::HTTP_PORT;
 const QUIC_PORT: u16 = 7001;
 
 /// The content of `node.toml`; `Display` writes the file.
-pub(super) struct NodeConfig {
-    cluster: ClusterName,
-    name: NodeName,
+pub(super) struct NodeConfig<'a> {
+    cluster: &'a ClusterName,
+    name: &'a NodeName,
+    args: &'a NodeArgs,
     listen: SocketAddr,
     members: BTreeMap<NodeName, String>,
-    is_fixed: bool,
-    mode: String,
     http: SocketAddr,
 }
 
-impl NodeConfig {
+impl<'a> NodeConfig<'a> {
     /// Derives missing settings from the others.
-    pub(super) fn new(cluster: &ClusterName, own_name: &NodeName, args: &NodeArgs) -> Result<Self> {
+    pub(super) fn new(
+        cluster: &'a ClusterName,
+        own_name: &'a NodeName,
+        args: &'a NodeArgs,
+    ) -> Result<Self> {
         let mut members = BTreeMap::new();
         for MemberAddress { name, address } in &args.members {
             if members.insert(name.clone(), address.clone()).is_some() {
@@ -55,15 +58,7 @@ impl NodeConfig {
         let http = args
             .http
             .unwrap_or_else(|| (Ipv4Addr::LOCALHOST, http_port(&members, own_name)).into());
-        Ok(Self {
-            cluster: cluster.clone(),
-            name: own_name.clone(),
-            listen,
-            members,
-            is_fixed: args.fixed,
-            mode: args.mode.clone(),
-            http,
-        })
+        Ok(Self { cluster, name: own_name, args, listen, members, http })
     }
 
     /// A hint for the operator: empty, or one line.
@@ -100,16 +95,16 @@ fn listen_for(own: &str) -> SocketAddr {
     }
 }
 
-impl fmt::Display for NodeConfig {
+impl fmt::Display for NodeConfig<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, name, listen, .. } = self;
+        let Self { cluster, name, listen, .. } = *self;
         writeln!(
             f,
             "# Node {name} of the cluster {cluster}. Missing keys have their defaults;\n\
              # configs/node.toml of the project explains every key.\n\n\
              [node]\nname = \"{name}\"\nlisten = \"{listen}\""
         )?;
-        if !self.is_fixed {
+        if !self.args.fixed {
             let own = self.members.get(name).map_or("", String::as_str);
             writeln!(
                 f,
@@ -121,7 +116,7 @@ impl fmt::Display for NodeConfig {
             )?;
         }
         writeln!(f, "\n[cluster]\nname = \"{cluster}\"")?;
-        if self.is_fixed {
+        if self.args.fixed {
             writeln!(
                 f,
                 "\n# Addresses of all nodes (UDP), the same on every node.\n\
@@ -152,10 +147,10 @@ impl fmt::Display for NodeConfig {
     }
 }
 
-impl NodeConfig {
+impl NodeConfig<'_> {
     /// Writes the sections after `[cluster]`.
     fn write_settings(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mode = quoted(&self.mode);
+        let mode = quoted(&self.args.mode);
         let http = self.http;
         // A node on another machine may well serve HTTP on loopback, behind a proxy with TLS.
         let cookie = if self.listen.ip().is_loopback() && http.ip().is_loopback() {
@@ -164,7 +159,7 @@ impl NodeConfig {
         } else {
             ""
         };
-        let ack = if self.is_fixed && self.is_alone() {
+        let ack = if self.args.fixed && self.is_alone() {
             "# \"local\" is for a single node; use \"one\" for two nodes or more.\nack = \"local\""
         } else {
             "# A request is answered once one other node has its writes, if there is another one.\n\
