@@ -1,6 +1,6 @@
 //! The page of the demo: one document without external resources.
 
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::header;
 use axum::response::{Html, IntoResponse as _, Response};
 
 use super::token::Token;
@@ -9,8 +9,6 @@ const DOCUMENT: &str = include_str!("page/index.html");
 const STYLE: &str = include_str!("page/style.css");
 const PICTURE: &str = include_str!("page/picture.js");
 const SCRIPT: &str = include_str!("page/script.js");
-
-const POLICY: HeaderName = header::CONTENT_SECURITY_POLICY;
 
 /// The page with its token.
 pub(super) fn page(token: &Token) -> Response {
@@ -26,12 +24,11 @@ pub(super) fn page(token: &Token) -> Response {
          connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; \
          frame-ancestors 'none'"
     );
-    let mut headers = HeaderMap::new();
-    if let Ok(policy) = HeaderValue::try_from(policy) {
-        headers.insert(POLICY, policy);
-    }
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, policy.as_str()),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
     (headers, Html(document)).into_response()
 }
