@@ -15,7 +15,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::folder::unless_missing;
+use super::folder::{in_use, unless_missing};
 use crate::system::private_file;
 
 /// How long a claim must stay unchanged to count as abandoned. A start after a crash waits this long.
@@ -83,10 +83,6 @@ impl Drop for Claim {
             let _ = fs::remove_file(&self.path);
         }
     }
-}
-
-fn in_use() -> io::Error {
-    ErrorKind::WouldBlock.into()
 }
 
 /// Watches the claim of another process. False if there is none.

@@ -83,6 +83,10 @@ impl Volume {
 #[derive(Debug)]
 pub(crate) struct InUse;
 
+pub(super) fn in_use() -> io::Error {
+    io::Error::new(ErrorKind::WouldBlock, IN_USE)
+}
+
 impl Folder {
     /// The folder of the node `name`. Blocks. If the disk fails, the log reports it and tries again.
     pub(crate) fn of(dir: &Path, name: NodeName) -> Result<Self, InUse> {
@@ -155,7 +159,7 @@ impl Folder {
         }
         // The files now belong to the process that has taken over, even after it has ended.
         if self.lock.is_some() {
-            return Err(io::Error::new(ErrorKind::WouldBlock, IN_USE));
+            return Err(in_use());
         }
         create_private_dir(&self.path, sync_dir)?;
         let path = self.path.join(LOCK);
@@ -165,7 +169,7 @@ impl Folder {
             TryLockError::Error(error) => {
                 io::Error::other(format!("the volume must support file locks: {error}"))
             }
-            TryLockError::WouldBlock => io::Error::new(ErrorKind::WouldBlock, IN_USE),
+            TryLockError::WouldBlock => in_use(),
         })?;
         self.lock = Some(Lock { claim: self.claim()?, _file: file });
         self.delete_new();
@@ -179,9 +183,7 @@ impl Folder {
         let path = self.path.join(OWNER);
         match Claim::take(path.clone(), self.volume.abandoned_after) {
             Ok(claim) => Ok(Some(claim)),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                Err(io::Error::new(ErrorKind::WouldBlock, IN_USE))
-            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(in_use()),
             // A disk that is full or read-only must not cost the sessions in the log.
             Err(error) => {
                 tracing::warn!(
