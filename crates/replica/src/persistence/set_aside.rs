@@ -61,7 +61,13 @@ impl SetAside {
     ) -> Result<Option<(usize, Vec<Delta>)>, Unreadable> {
         let record = match self.in_memory.get(&id) {
             Some(records) => records.last().cloned(),
-            None => self.reader(id, folder, keys)?.next_record()?,
+            None => {
+                let reader = match self.reading.take() {
+                    Some((open, reader)) if open == id => reader,
+                    Some(_) | None => Reader::open(folder.open_set_aside(id)?, keys)?,
+                };
+                self.reading.insert((id, reader)).1.next_record()?
+            }
         };
         let Some(record) = record else { return Ok(None) };
         content::read_sessions(&record).map(Some).ok_or(Unreadable::Damaged(0))
@@ -85,19 +91,6 @@ impl SetAside {
             folder.delete_set_aside_except(&listed);
             self.listed = Some(listed);
         }
-    }
-
-    fn reader(
-        &mut self,
-        id: u64,
-        folder: &Folder,
-        keys: &TokenKeys,
-    ) -> Result<&mut Reader, Unreadable> {
-        let reader = match self.reading.take() {
-            Some((open, reader)) if open == id => reader,
-            Some(_) | None => Reader::open(folder.open_set_aside(id)?, keys)?,
-        };
-        Ok(&mut self.reading.insert((id, reader)).1)
     }
 }
 
