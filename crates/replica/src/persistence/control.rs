@@ -252,7 +252,8 @@ impl LogControl {
 
     /// Leaves a log that the next process can use. False if the disk prevents that.
     pub(super) fn complete(&self, writer: &mut Writer, stores: &impl Stores) -> bool {
-        if writer.begin_needed_log() {
+        if writer.needs_new_log() {
+            writer.begin_compaction();
             while writer.is_compacting() {
                 writer.compact(stores);
                 self.publish(writer);

@@ -365,16 +365,6 @@ impl Writer {
         }
     }
 
-    /// Before the process serves, and before it ends: begins a new log if the next process could
-    /// not use the present one. Returns true if a new log was needed.
-    pub(super) fn begin_needed_log(&mut self) -> bool {
-        let is_needed = self.needs_new_log();
-        if is_needed {
-            self.begin_compaction();
-        }
-        is_needed
-    }
-
     /// Before the process ends: a node that has handed everything over may never start again, so its
     /// log must not keep the sessions.
     // Rule outdated-states-leave (J11).
@@ -392,7 +382,7 @@ impl Writer {
         self.folder.delete_old_unreadable_logs();
     }
 
-    fn begin_compaction(&mut self) {
+    pub(super) fn begin_compaction(&mut self) {
         if self.is_compacting() {
             return;
         }
