@@ -433,8 +433,7 @@ final class SessionContent {
         Long identity = identityIn(stored);
         try {
             ValueCodec codec = manager.codec();
-            Object value = field.startsWith(Fields.ATTRIBUTE)
-                    ? codec.decodeAttribute(stored) : codec.decodeLoginState(stored);
+            Object value = codec.decode(field, stored);
             if (value == null || session.isFiltered(field, value)) {
                 return leftOut;
             }

@@ -69,16 +69,8 @@ final class ValueCodec {
         return bytes.toByteArray();
     }
 
-    Object decodeAttribute(byte[] bytes) throws IOException, ClassNotFoundException {
-        return decode(bytes, attributeClasses);
-    }
-
-    Object decodeLoginState(byte[] bytes) throws IOException, ClassNotFoundException {
-        return decode(bytes, loginClasses);
-    }
-
-    private Object decode(byte[] bytes, Pattern allowed)
-            throws IOException, ClassNotFoundException {
+    Object decode(String field, byte[] bytes) throws IOException, ClassNotFoundException {
+        Pattern allowed = field.startsWith(Fields.ATTRIBUTE) ? attributeClasses : loginClasses;
         ApplicationLoader loader = ApplicationLoader.bind(context);
         try (ObjectInputStream input = new CustomObjectInputStream(new ByteArrayInputStream(bytes),
                 context.getLoader().getClassLoader(), context.getLogger(), allowed, false)) {
