@@ -56,30 +56,26 @@ impl Drop for Change {
     }
 }
 
-/// The changes that take one request for each page, by the address of their operator.
+/// The changes that take one request for each page, by the address of their operator, each with
+/// its number of pages so far.
 #[derive(Default)]
-pub(super) struct PagedChanges(Mutex<BTreeMap<String, PagedChange>>);
-
-struct PagedChange {
-    change: Change,
-    pages: u64,
-}
+pub(super) struct PagedChanges(Mutex<BTreeMap<String, (Change, u64)>>);
 
 impl PagedChanges {
     /// Takes the change whose next page the operator asks for, and its number of pages so far.
     pub(super) fn take(&self, from: &str) -> Option<(Change, u64)> {
-        self.0.lock().remove(from).map(|paged| (paged.change, paged.pages))
+        self.0.lock().remove(from)
     }
 
     /// Keeps a change until its next page. If the operator asks for none, it was interrupted.
     pub(super) fn keep(self: &Arc<Self>, from: &str, change: Change, pages: u64) {
         let from = from.to_owned();
-        self.0.lock().insert(from.clone(), PagedChange { change, pages });
+        self.0.lock().insert(from.clone(), (change, pages));
         let changes = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep(NEXT_PAGE_WAIT).await;
             if let Some(changes) = changes.upgrade() {
-                changes.0.lock().retain(|other, paged| (other, paged.pages) != (&from, pages));
+                changes.0.lock().retain(|other, (_, count)| (other, *count) != (&from, pages));
             }
         });
     }
