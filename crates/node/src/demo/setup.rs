@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use transport::NodeName;
@@ -55,8 +55,18 @@ impl Setup {
         let mut nodes = Vec::new();
         for (member, http) in members.iter().zip(http) {
             let out = folder.path().join(member.name.as_str());
-            let issue = IssueArgs { ca: ca.clone(), out, cluster: None, days: DAYS };
-            nodes.push(make_node(args, member, &members, issue, http)?);
+            let name = member.name.clone();
+            cert::node(&NodeArgs {
+                name: Some(name.clone()),
+                issue: IssueArgs { ca: ca.clone(), out: out.clone(), cluster: None, days: DAYS },
+                listen: None,
+                members: members.clone(),
+                fixed: false,
+                mode: args.replication.clone(),
+                http: Some(http),
+            })?;
+            let config = out.join(cert::NODE_CONFIG);
+            nodes.push(NodeSetup { name, http, config, variables: variables(&out) });
         }
         Ok(Self { _folder: folder, nodes })
     }
@@ -91,36 +101,16 @@ fn http_addresses(args: &DemoArgs) -> Result<Vec<SocketAddr>> {
     addresses.map_err(|error| no_free_port(&error).into())
 }
 
-fn make_node(
-    demo: &DemoArgs,
-    member: &MemberAddress,
-    members: &[MemberAddress],
-    issue: IssueArgs,
-    http: SocketAddr,
-) -> Result<NodeSetup> {
-    let config = issue.out.join(cert::NODE_CONFIG);
-    let sessions = issue.out.join("sessions").display().to_string();
-    let name = member.name.clone();
-    let args = NodeArgs {
-        name: Some(name.clone()),
-        issue,
-        listen: None,
-        members: members.to_vec(),
-        fixed: false,
-        mode: demo.replication.clone(),
-        http: Some(http),
-    };
-    cert::node(&args)?;
-    let variables = BTreeMap::from([
+fn variables(folder: &Path) -> BTreeMap<&'static str, String> {
+    BTreeMap::from([
         ("REPLICA__SESSION__COOKIE__NAME", "demo".to_owned()),
         // The load balancer of the demo polls the nodes, so a drain need not wait for it.
         ("REPLICA__NODE__DRAIN_GRACE", "0s".to_owned()),
         ("REPLICA__LIMITS__REPAIR_INTERVAL", "1s".to_owned()),
-        ("REPLICA__PERSISTENCE__DIR", sessions),
+        ("REPLICA__PERSISTENCE__DIR", folder.join("sessions").display().to_string()),
         // A visitor who starts only some of the dead nodes should not wait for two minutes.
         ("REPLICA__CLUSTER__RETURN_WITHIN", "20s".to_owned()),
-    ]);
-    Ok(NodeSetup { name, http, config, variables })
+    ])
 }
 
 #[cfg(test)]
