@@ -107,7 +107,10 @@ impl<H: Host> Keyspace<H> {
         }
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_for(key, condition).await?;
+            let entry = match condition {
+                Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await?,
+                Condition::IfPresent => self.entry_to_change(key).await?,
+            };
             if !condition.holds(&entry) {
                 return Ok(false);
             }
@@ -217,13 +220,6 @@ impl<H: Host> Keyspace<H> {
                 return Ok(whole.len());
             }
             restarts.pause().await?;
-        }
-    }
-
-    async fn entry_for(&self, key: Key<'_>, condition: Condition) -> Result<Entry> {
-        match condition {
-            Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await,
-            Condition::IfPresent => self.entry_to_change(key).await,
         }
     }
 
