@@ -135,6 +135,38 @@ fn check_crashes(cluster: &Cluster, traffic: Traffic, wait_max: Duration) -> Res
     Ok(())
 }
 
+/// The first owner of a lease wakes up when its creation has already gone to the next owner. It
+/// leaves no lease behind for which later scripts wait.
+// Tests rule sole-session (D14).
+pub(super) fn pauses(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
+    cluster.form(NODES)?;
+    let script = |node: usize, key: u64| {
+        cluster.call(node, async move |app| {
+            let commands = Traffic::Script.commands(key, node, 0);
+            let answers = app.port().send(vec![Request { at: Instant::now(), commands }]).await?;
+            anyhow::Ok(answers[0].time)
+        })?
+    };
+    let key = fastrand::u64(..);
+    for paused in 0..NODES {
+        for node in [(paused + 1) % NODES, (paused + 2) % NODES] {
+            let machine = cluster.process(paused)?.machine;
+            // The end of this lease is the write that shows the pause.
+            script(node, key)?;
+            let pause = std::thread::spawn(move || machine.pause(450 * MILLISECOND));
+            sleep(10 * MILLISECOND);
+            script(node, key)?;
+            pause.join().expect("no panic");
+            sleep(SECOND);
+            let time = script(paused, key)?;
+            ensure!(time < SECOND / 2, "a script after the pause has taken {time:?}");
+            sleep(SECOND);
+        }
+    }
+    Ok(())
+}
+
 /// The nodes have been quiet, so that each asks whether the first owner of the lease answers.
 // Tests rule sole-session (D14).
 pub(super) fn logouts(cluster: &Cluster) -> Result<()> {

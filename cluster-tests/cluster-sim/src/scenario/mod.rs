@@ -191,6 +191,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-busy-far", run: busy_keys::far },
     Scenario { name: "keys-busy-crash", run: busy_keys::crashes },
     Scenario { name: "keys-busy-no-copy", run: busy_keys::without_copy },
+    Scenario { name: "keys-paused-owner", run: busy_keys::pauses },
     Scenario { name: "keys-pipelines", run: pipelines::same_on_all_nodes },
     Scenario { name: "keys-logout", run: busy_keys::logouts },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },

@@ -35,15 +35,11 @@ pub trait Host: Clone + Send + Sync + 'static {
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
 
     /// True for the process of this node.
-    fn is_own_process(&self, _process: Incarnation) -> bool {
-        false
-    }
+    fn is_own_process(&self, process: Incarnation) -> bool;
 
     /// Asks a process for a sign of life. True if it is no connected peer, or if it has left an earlier
     /// call unanswered for as long as a write would wait.
-    fn misses_probe(&self, _process: Incarnation) -> bool {
-        false
-    }
+    fn misses_probe(&self, process: Incarnation) -> bool;
 
     /// The first page of a range, from the nodes that may have a part of it.
     fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;

@@ -62,10 +62,6 @@ impl Snapshot {
         self.is_fetched && self.serves_before.is_some_and(|time| arrived < time)
     }
 
-    const fn close(&mut self) {
-        self.serves_before = None;
-    }
-
     /// A command that has arrived then knows a later state, which the next commands of its connection
     /// must see too.
     fn close_from(&mut self, arrived: Instant) {
@@ -106,7 +102,7 @@ impl<H: Host> Keyspace<H> {
             if earlier.lock().serves(self.arrived()) {
                 return Some(earlier);
             }
-            earlier.lock().close();
+            self.close_snapshot(hash);
             wait_for_commits(&earlier).await;
         }
         if self.host().read_own_copies(hash.0.key(), |_| ()).is_some() {
@@ -234,19 +230,18 @@ impl<H: Host> Keyspace<H> {
             snapshot.clock = snapshot.clock.max(receipt.version.newest());
             snapshot.draft(id).record.data.version.join(&receipt.version);
         } else {
-            snapshot.close();
+            snapshot.serves_before = None;
         }
         match self.attempt_of(&outcome) {
             // The record may have expired because its new expiry came too late.
             Ok(Attempt::Conflict) if sets_expiry => Err(KeyspaceError::Unavailable),
-            Ok(attempt) => Ok(attempt),
-            Err(_) => Err(KeyspaceError::Unavailable),
+            attempt => attempt.map_err(|_| KeyspaceError::Unavailable),
         }
     }
 
     pub(crate) fn close_snapshot(&self, hash: &KeyHash) {
         if let Some(snapshot) = self.snapshot(hash) {
-            snapshot.lock().close();
+            snapshot.lock().serves_before = None;
         }
     }
 
@@ -259,7 +254,7 @@ impl<H: Host> Keyspace<H> {
             if !adds && self.is_single_without_turn() {
                 shared.lock().close_from(self.arrived());
             } else {
-                shared.lock().close();
+                shared.lock().serves_before = None;
             }
         }
     }

@@ -151,6 +151,15 @@ impl Host for TestHost {
         self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
     }
 
+    /// Each keyspace on this host stands for a node of its own.
+    fn is_own_process(&self, _: Incarnation) -> bool {
+        false
+    }
+
+    fn misses_probe(&self, _: Incarnation) -> bool {
+        false
+    }
+
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
         assert!(!self.has_copies, "this node has all copies");
         self.with_node(|node, now| {

@@ -6,7 +6,7 @@
 //! let the other nodes in.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
@@ -39,7 +39,7 @@ pub(crate) enum TurnPolicy {
 }
 
 /// The queues of this node that are in use.
-pub(crate) type Queues<H> = std::sync::Mutex<BTreeMap<KeyHash, Weak<Mutex<Queue<H>>>>>;
+pub(crate) type Queues<H> = parking_lot::Mutex<BTreeMap<KeyHash, Weak<Mutex<Queue<H>>>>>;
 
 /// What the waiting scripts of one key share. The last of them drops it, which ends the lease.
 pub(crate) struct Queue<H: Host> {
@@ -115,8 +115,8 @@ impl<H: Host> Keyspace<H> {
             queue.skips_backups &= self.1.skips_backups;
             let is_wanted = || Instant::now() < until && is_wanted();
             let waited_ms = self.arrived().elapsed().as_millis() as u64;
-            let since =
-                *queue.waits_since.get_or_insert(self.host().cluster_time().minus(waited_ms));
+            let arrived = self.host().cluster_time().minus(waited_ms);
+            let since = *queue.waits_since.get_or_insert(arrived);
             queue.lease =
                 self.wait_for_lease(&queue.hash, since, queue.skips_backups, is_wanted).await?;
             queue.waits_since = None;
@@ -147,7 +147,7 @@ impl<H: Host> Keyspace<H> {
 
     fn queue_of(&self, key: Key<'_>) -> Arc<Mutex<Queue<H>>> {
         let hash = KeyHash::of(key);
-        let mut queues = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.0.queues.lock();
         if let Some(queue) = queues.get(&hash).and_then(Weak::upgrade) {
             return queue;
         }
@@ -232,7 +232,7 @@ impl<H: Host> Drop for Queue<H> {
         if let Some(lease) = &self.lease {
             self.keys.end_lease(&self.hash, lease, self.keys.is_lease_wanted(lease));
         }
-        let mut queues = self.keys.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.keys.0.queues.lock();
         // Another script may have begun a new queue meanwhile.
         if queues.get(&self.hash).is_some_and(|queue| queue.strong_count() == 0) {
             queues.remove(&self.hash);
@@ -271,7 +271,7 @@ mod tests {
         drop(turn);
         assert!(there.take_turn_until(KEY, soon()).await.is_ok());
         assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
-        assert!(here.0.queues.lock().unwrap().is_empty());
+        assert!(here.0.queues.lock().is_empty());
     }
 
     #[tokio::test]
