@@ -63,7 +63,10 @@ impl<H: Host> Keyspace<H> {
         let is_signed = self.host().read_own_copies(lease.record, |node| {
             Some(record::elements(node.store().session(lease.record)?).next().is_some())
         });
-        is_signed.flatten().unwrap_or(lease.has_waited)
+        // A node without a copy must guess. It yields once in each period, also between short leases.
+        let period_ms = shared_for(self.lease_creation_time()).as_millis() as u64;
+        let is_due = self.now().0 % period_ms < lease.renewed.elapsed().as_millis() as u64;
+        is_signed.flatten().unwrap_or(lease.has_waited || is_due)
     }
 
     pub(crate) fn has_lease_ended(&self, lease: RecordId) -> bool {
@@ -129,9 +132,8 @@ impl<H: Host> Keyspace<H> {
             };
             if let Some(other) = entry.live.first() {
                 // After a pause of this node, the holder only seems to be silent.
-                if last_seen.elapsed()
-                    > Duration::from_millis(STALLED_MS) + self.lease_creation_time()
-                {
+                let pause = last_seen.elapsed().saturating_sub(self.lease_creation_time());
+                if pause > Duration::from_millis(STALLED_MS) {
                     first_seen = Instant::now();
                 }
                 last_seen = Instant::now();

@@ -215,11 +215,10 @@ impl<H: Host> Keyspace<H> {
         id: RecordId,
         earlier: Option<Deferred>,
     ) -> Result<Attempt> {
-        if let Some(earlier) = earlier {
-            earlier.await?;
-        } else {
+        match earlier {
+            Some(earlier) => earlier.await.map(drop)?,
             // The other waiting commands join this commit, which saves them a second one.
-            sleep(self.lease_creation_time() / 16).await;
+            None => sleep(self.lease_creation_time() / 16).await,
         }
         let edits = std::mem::take(&mut shared.lock().draft(id).unsent);
         let sets_expiry = edits.iter().any(|edit| edit.name().as_str() == EXPIRES_AT);
@@ -248,9 +247,8 @@ impl<H: Host> Keyspace<H> {
     /// Call it after a write to this record that no snapshot has. All commands must see an addition,
     /// and a write under a turn.
     pub(crate) fn outdate_snapshot(&self, id: RecordId, adds: bool) {
-        let snapshots = self.0.snapshots.read();
-        for (_, snapshot) in snapshots.range(*id.prefix_range().start()..=id.any_user()) {
-            let Some(shared) = snapshot.upgrade() else { continue };
+        let ids = *id.prefix_range().start()..=id.any_user();
+        for shared in self.0.snapshots.read().range(ids).filter_map(|(_, it)| it.upgrade()) {
             if !adds && self.is_single_without_turn() {
                 shared.lock().close_from(self.arrived());
             } else {
