@@ -211,7 +211,7 @@ impl<H: Host> Keyspace<H> {
         step.await
     }
 
-    /// Repeats a write of the key and one of its lease. Each shard notices a silent owner by itself,
+    /// Repeats a write to the key and a write to its lease. Shards notice a silent owner separately,
     /// so the next step would otherwise wait for a crashed node once more.
     fn probe_owners(&self, hash: &KeyHash, lease: Option<RecordId>) {
         let of_key = self.read_local_key(hash, |local| Some(local.iter().next()?.0));

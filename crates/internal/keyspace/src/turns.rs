@@ -136,7 +136,7 @@ impl<H: Host> Keyspace<H> {
     /// The commands of a quiet key need no snapshot, and each learns the outcome of its own write.
     async fn renew_snapshot(&self, queue: &mut Queue<H>) {
         let Some(lease) = &mut queue.lease else { return };
-        // By itself, a command needs a read and the creation of the lease.
+        // On a quiet key, a command waits only for a read and for the creation of the lease.
         let has_queued = self.arrived().elapsed() > 4 * self.lease_creation_time();
         if !self.may_take_snapshot() {
             self.close_snapshot(&queue.hash);
