@@ -45,8 +45,8 @@ const fn histogram(name: &'static str, help: &'static str, values: Values) -> Me
 const METRICS: &[Metric] = &[
     gauge(
         "replica_health",
-        "1 for the current state of this node, else 0. Balancers may use a node that is `ready` \
-         or `degraded`. `GET /health` has the reason.",
+        "1 for the state that this node is in, and 0 for the other states. Load balancers may use \
+         a node that is `ready` or `degraded`. `GET /health` explains the state.",
         By("state", |status| {
             ["starting", "unhealthy", "ready", "degraded", "draining"]
                 .map(|state| (state, f64::from(state == status.state)))
@@ -55,7 +55,8 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_risk",
-        "1 while this node sees a risk of that kind, else 0. `GET /health` has cause and remedy.",
+        "1 while this node detects a problem of this kind that endangers sessions, otherwise 0. \
+         `GET /health` gives the cause and the remedy.",
         By("kind", |status| {
             let has = |kind| status.risks.iter().any(|risk| risk.kind == kind);
             RiskKind::WHILE_RUNNING
@@ -88,34 +89,37 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_session_ends_total",
-        "Ended sessions (`signed_in`, `anonymous`), refresh tokens (`refresh_token`) and keys of \
-         the Redis port (`key`), by cause. One node counts each end, so add up all nodes.",
+        "Sessions that have ended, by cause. `kind` is `signed_in`, `anonymous`, `refresh_token`, \
+         or `key` for a key of the Redis port. Each is counted on only one node, so sum over all \
+         nodes.",
         ByTwo(["kind", "cause"], |status| &status.ends),
     ),
     gauge(
         "replica_tombstones",
-        "Ended sessions that this node must remember for a while.",
+        "Ended sessions that this node still remembers, so that an outdated copy cannot bring them \
+         back.",
         One(|status| status.tombstones as f64),
     ),
     gauge(
         "replica_memory_used_bytes",
-        "Memory used by sessions and tombstones.",
+        "Memory used to store sessions and to remember ended ones.",
         One(|status| status.bytes as f64),
     ),
     gauge(
         "replica_memory_limit_bytes",
-        "`limits.memory`. Above 90 % anonymous sessions are evicted, above 95 % new visitors get \
-         503.",
+        "The value of `limits.memory`. When usage exceeds 90 % of it, anonymous sessions are \
+         evicted. Above 95 %, new visitors get 503.",
         One(|status| status.bytes_max as f64),
     ),
     gauge(
         "replica_log_bytes",
-        "Size of the session log in `persistence.dir`; 0 without a session log.",
+        "Size of the session log, in which this node saves sessions to disk. It is 0 if \
+         `persistence.dir` is not set.",
         One(|status| status.persistence.as_ref().map_or(0, |log| log.bytes) as f64),
     ),
     counter(
         "replica_log_failures_total",
-        "How often the session log could not be written. `GET /health` has the reason.",
+        "Failed attempts to save sessions to disk. `GET /health` gives the reason.",
         One(|status| status.persistence.as_ref().map_or(0, |log| log.failures) as f64),
     ),
     counter(
@@ -125,13 +129,15 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_signed_in_evictions_total",
-        "Sessions of signed-in users and keys of the Redis port that this node evicted.",
+        "Evictions on this node that removed the session of a signed-in user or a key of the Redis \
+         port.",
         One(|status| status.counters["evicted_signed_in"] as f64),
     ),
     counter(
         "replica_opens_total",
-        "Sessions that requests asked for: a `hit` on this node, `fetched` from another node, \
-         `unknown`, `ended`, or `unavailable` (503).",
+        "Session lookups, by result: `hit` (found on this node), `fetched` (from another node), \
+         `unknown` (expired or nonexistent), `ended` (for example by a logout), or `unavailable` \
+         (the request got 503).",
         By("result", |status| {
             let meters = &status.meters;
             vec![
@@ -145,9 +151,11 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_commits_total",
-        "Commits of requests: `ok`; `under_replicated`, with fewer acknowledgements than \
-         `replication.ack`; without effect because the session has `ended`, an edit was `refused`, \
-         memory is `full`, or the writing node is `unavailable`; or `unknown`, perhaps written.",
+        "Attempts to save a request's changes to its session. `ok` means saved. `under_replicated` \
+         means saved, but confirmed by fewer nodes than `replication.ack` requires. `unknown` \
+         means that the changes may or may not be saved. The other results are failures: `ended` \
+         (the session had ended), `refused` (a conflict or an exceeded limit), `full` (no memory), \
+         and `unavailable` (no node could perform the write).",
         By("result", |status| {
             let meters = &status.meters;
             vec![
@@ -163,13 +171,14 @@ const METRICS: &[Metric] = &[
     ),
     histogram(
         "replica_commit_seconds",
-        "Duration of commits, including the wait for acknowledgements.",
+        "Time taken to save a request's changes, including the wait for other nodes to confirm \
+         them.",
         Durations(|status| &status.meters.commit_durations),
     ),
     gauge(
         "replica_requests_waiting",
-        "Requests that wait for another node: to read a session, for the acknowledgement of a \
-         write, or for the node that writes.",
+        "Requests that are waiting for another node to send a session (`read`), to confirm a write \
+         (`acknowledgement`), or to perform a write that was forwarded to it (`write`).",
         By("reason", |status| {
             let [read, acknowledgement, write] = status.waiting.map(|count| count as f64);
             vec![("read", read), ("acknowledgement", acknowledgement), ("write", write)]
@@ -182,13 +191,14 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_peer_lag_sessions",
-        "Sessions for which the other node lacks this node's writes. Falls to 0 within seconds.",
+        "Sessions with changes on this node that have not reached the other node yet. The value \
+         falls to 0 within seconds.",
         By("peer", |status| each_peer(status, |peer| Some(peer.lag_sessions as f64))),
     ),
     gauge(
         "replica_peer_lag_slots",
-        "Slots (of 4,096) in which the other node may lack any session, after it was away or could \
-         not keep up.",
+        "Slots (groups of sessions, 4,096 in all) that may be out of date on the other node, \
+         because it was unreachable or could not keep up.",
         By("peer", |status| each_peer(status, |peer| Some(peer.lag_slots as f64))),
     ),
     gauge(
@@ -203,27 +213,28 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_repaired_sessions_total",
-        "Sessions that this node received by repair, because it lacked them or their latest \
-         writes.",
+        "Sessions that were missing or outdated on this node, and that background synchronisation \
+         has copied from other nodes.",
         One(|status| status.counters["repaired"] as f64),
     ),
     counter(
         "replica_writes_lost_total",
-        "Acknowledged writes that no member has any more: more nodes crashed than \
-         `replication.ack` covers.",
+        "Writes that succeeded but were later lost, because all nodes that had them crashed. \
+         `replication.ack` sets how many nodes a write waits for.",
         One(|status| status.counters["writes_lost"] as f64),
     ),
     counter(
         "replica_slots_lost_total",
-        "Slots (of 4,096) that no reachable node holds: more nodes crashed at once than there are \
-         backups. Clients get 503 for `cluster.return_within`, then 401.",
+        "Slots (groups of sessions, 4,096 in all) that were left without a reachable copy, because \
+         more nodes crashed at once than there are backups. Requests for these sessions get 503 \
+         until `cluster.return_within` has passed, and then 401.",
         One(|status| status.counters["losses_accepted"] as f64),
     ),
     counter(
         "replica_sent_bytes_total",
         "Bytes sent to other nodes: `control` (heartbeats, membership), `live` (requests and \
-         writes) or `bulk` (repair). Sustained high `bulk` traffic means that a member cannot \
-         catch up.",
+         writes) or `bulk` (background synchronisation). Sustained high `bulk` traffic means that \
+         a member cannot catch up.",
         By("lane", |status| {
             let lanes = status.network.lanes.iter();
             lanes.map(|(name, lane)| (*name, lane.bytes_sent as f64)).collect()
@@ -239,7 +250,8 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_connections_refused_total",
-        "Connections that were refused on the UDP port, or because the configuration differs.",
+        "Connections to the UDP port that this node refused. The reason `configuration` means that \
+         the other node's settings or release are incompatible.",
         By("reason", |status| {
             let refused = status.network.refused.iter().map(|(reason, count)| (*reason, *count));
             let refused = refused.chain([("configuration", status.meters.hellos_refused)]);
@@ -248,7 +260,8 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_cookies_refused_total",
-        "Invalid cookies: outdated, set by other programs, or guessed.",
+        "Session cookies that were rejected as invalid. They may be outdated, set by another \
+         program, or guessed by an attacker.",
         By("cookie", |status| {
             let meters = &status.meters;
             vec![("id", meters.ids_refused as f64), ("token", meters.tokens_refused as f64)]
@@ -256,7 +269,8 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_violations_total",
-        "Messages from other nodes that violate the protocol: a member runs different software.",
+        "Invalid messages from other nodes. They indicate that a member runs incompatible \
+         software.",
         One(|status| {
             let meters = &status.meters;
             let messages = meters.violations + meters.frames_undecodable;

@@ -31,7 +31,7 @@ pub struct NetworkStatus {
     pub frames_refused: u64,
     /// Expiry of this node's certificate, in Unix time.
     pub certificate_expires: u64,
-    /// Number of the active revocation list; 0 without a session log. Nodes forward a new list to each
+    /// Number of the active revocation list; 0 if there is none. Nodes forward a new list to each
     /// other, so soon all have the same.
     pub revocation_list: u64,
     /// Number of revoked certificates.
