@@ -90,8 +90,8 @@ const METRICS: &[Metric] = &[
     counter(
         "replica_session_ends_total",
         "Sessions that have ended, by cause. `kind` is `signed_in`, `anonymous`, `refresh_token`, \
-         or `key` for a key of the Redis port. Each is counted on only one node, so sum over all \
-         nodes.",
+         or `key` for a key of the Redis port. Only one node counts each session, so sum over \
+         all nodes.",
         ByTwo(["kind", "cause"], |status| &status.ends),
     ),
     gauge(
@@ -227,7 +227,8 @@ const METRICS: &[Metric] = &[
         "replica_slots_lost_total",
         "Slots (groups of sessions, 4,096 in all) that were left without a reachable copy, because \
          more nodes crashed at once than there are backups. Requests for these sessions get 503 \
-         until `cluster.return_within` has passed, and then 401.",
+         until `cluster.return_within` has passed. After that, their users are treated as signed \
+         out.",
         One(|status| status.counters["losses_accepted"] as f64),
     ),
     counter(
