@@ -136,7 +136,8 @@ fn cannot_read(path: &Path, error: &io::Error) -> String {
 fn token_keys(cluster: &ClusterName) -> String {
     format!(
         "# Token cookie keys for cluster {cluster}, the same on every node. One key per line:\n# \
-         the first signs, all verify. To replace a key, put a new one before it.\n{}\n",
+         the first signs, all verify. Add a new key last, and move it to the top only when\n# \
+         every node has loaded it. Keep the old key until its cookies have expired.\n{}\n",
         replica::config::generate_token_key()
     )
 }
