@@ -21,7 +21,7 @@ const FAILING_SCRIPTS_MAX: usize = 20;
 const SHOWN_DIGEST_LENGTH: usize = 8;
 
 /// The need of a script that has run without its text.
-const UNKNOWN_TEXT: &str = "its text (send that to a node with SCRIPT LOAD)";
+const UNKNOWN_TEXT: &str = "its text (send that to every node with SCRIPT LOAD)";
 
 /// The scripts that this node has forwarded since its start, by digest.
 #[derive(Default)]
