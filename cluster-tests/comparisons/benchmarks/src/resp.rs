@@ -220,9 +220,11 @@ fn rate(
 
 fn report(settings: &Settings, rows: &[Row]) -> Result<()> {
     let mut markdown = format!(
-        "Three nodes, all-to-all; {KEYS} keys of {VALUE_BYTES} bytes; {CLIENTS} connections. `GET`: \
-         redis-benchmark on one node. `SET`: on all nodes. Flask: three instances, and each request \
-         reads and writes its session. Medians of {} rounds.\n\n\
+        "Three nodes in `all-to-all` store {KEYS} values of {VALUE_BYTES} bytes. The `GET` and \
+         `SET` tests each use {CLIENTS} connections. `redis-benchmark` sends every `GET` to the \
+         same node, whereas the `SET` commands are spread over all nodes. Flask runs as three \
+         instances, and each request reads and writes its session. \
+         The figures are medians of {} rounds.\n\n\
          | per second | the port | Redis | ratio |\n|---|---|---|---|\n",
         settings.rounds
     );

@@ -244,8 +244,9 @@ impl Row {
 fn markdown(settings: &Settings, rows: &[Row]) -> String {
     let Settings { rounds, seconds, .. } = settings;
     let mut text = format!(
-        "{NODES} nodes behind HAProxy, {CLIENTS} clients, 10 % writes; medians of {rounds} rounds of \
-         {seconds} s. In brackets: the ratio to one Redis, and its 95 % interval.\n\n\
+        "{CLIENTS} clients use {NODES} nodes behind HAProxy, and 10 % of the requests write. \
+         The figures are medians of {rounds} rounds of {seconds} s. \
+         The brackets give the ratio to one Redis, and its 95 % interval.\n\n\
          | | requests per processor second | counting HAProxy too | reach a node with a copy | \
          round trips: read, write, logout |\n|---|---|---|---|---|\n"
     );

@@ -59,8 +59,9 @@ impl SizesTable {
     pub(super) fn markdown(&self, settings: &Settings) -> String {
         let CheckCounts { refused, stale, lost, .. } = self.checked;
         let mut text = format!(
-            "Requests per processor second, and the processor time of one request on all nodes \
-             ({routing}). In brackets: the ratio to one Redis, and its 95 % interval.\n\n\
+            "Clients send requests to the nodes ({routing}). Each cell shows the requests per \
+             processor second, followed by the processor time that all servers together spend on \
+             one request. The brackets give the ratio to one Redis, and its 95 % interval.\n\n\
              | nodes | writes | {titles} |\n|---|---|{line}\n{rows}",
             routing = settings.routing().description(),
             titles = self.titles.join(" | "),
