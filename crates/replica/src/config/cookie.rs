@@ -68,7 +68,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
             checker.contradict(
                 (former_key, &format!("{present:?}"), "is the same as"),
                 (key, &format!("{present:?}"), "is the same as"),
-                "set former_name only to a name that is no longer in use",
+                "give former_name a different name, or remove it",
             );
         }
     }

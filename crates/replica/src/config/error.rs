@@ -242,7 +242,10 @@ pub enum Fault {
         permissions: u32,
     },
     /// The key file contains no key.
-    #[error("holds no key; add one line of 32 random bytes in base64")]
+    #[error(
+        "holds no key; copy the file of another node, or for a new cluster add one line of 32 \
+         random bytes in base64"
+    )]
     NoKey,
     /// The key file contains too many keys.
     #[error("holds more than {keys_max} keys; remove the oldest, at the end")]

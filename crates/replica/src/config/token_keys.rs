@@ -199,7 +199,11 @@ mod tests {
 
     #[test]
     fn wrong_lines_are_named_and_not_shown() {
-        assert_eq!(fault("# none\n\n"), "holds no key; add one line of 32 random bytes in base64");
+        assert_eq!(
+            fault("# none\n\n"),
+            "holds no key; copy the file of another node, or for a new cluster add one line of 32 \
+             random bytes in base64"
+        );
         assert_eq!(
             fault("# secret\nsecret!\n"),
             "is neither base64 nor hexadecimal in line 2; write one key per line"

@@ -137,7 +137,7 @@ async fn another_program_on_the_host_keeps_its_cookies() {
 async fn a_name_in_use_is_no_former_name() {
     let settings = "session.cookie = { former_name = 'session', secure = true }";
     let error = Replica::local_with(settings).await.unwrap_err();
-    assert!(error.to_string().contains("no longer in use"), "{error}");
+    assert!(error.to_string().contains("give former_name a different name"), "{error}");
 }
 
 #[tokio::test]
