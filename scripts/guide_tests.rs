@@ -79,7 +79,8 @@ async fn parallel_purchases_both_count() {
 #[tokio::test]
 async fn an_order_waits_for_all_nodes() {
     let nodes: [Replica; 3] = cluster().await.unwrap();
-    let answer = Browser::default().get(&page(&nodes[0], commits_1::order), "/").await;
+    let order = page(&nodes[0], commit_or_discard_edits_yourself_1::order);
+    let answer = Browser::default().get(&order, "/").await;
     assert!(answer.body().ends_with(" of 2 other nodes have the order"), "{answer:?}");
 }
 
