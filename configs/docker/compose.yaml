@@ -11,7 +11,7 @@ services:
         BUILD_IMAGE: "${BUILD_IMAGE:-rust:1-bookworm}"
         RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
     environment:
-      REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+      REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
       # Not "app": on a network that projects share, that name lists the containers of all of them.
       REPLICA__CLUSTER__SEEDS: &nodes "${COMPOSE_PROJECT_NAME:-app}-nodes"
       # Only to try it without HTTPS.

@@ -13,7 +13,7 @@ x-node: &node
   # The socket admits only this user and this group.
   user: "65532:${APP_GROUP:?set it to the number of the group that your application runs in}"
   environment:
-    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
     # On a network that projects share, the name of a service lists the containers of all of them.
     REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-node1,${COMPOSE_PROJECT_NAME:-app}-node2"
     REPLICA__RESP__LISTEN: "unix:/run/replica/resp.sock"

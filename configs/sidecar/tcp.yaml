@@ -23,7 +23,7 @@ x-pod: &pod
 x-node: &node
   image: "${NODE_IMAGE:?set it to the image of replica-node}"
   environment:
-    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: openssl rand -hex 32}"
+    REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
     # On a network that projects share, the name of a service lists the containers of all of them.
     REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-pod1,${COMPOSE_PROJECT_NAME:-app}-pod2"
     REPLICA__RESP__LISTEN: "127.0.0.1:6379"

@@ -104,7 +104,7 @@
 {{- if not .Values.existingSecret }}
   {{- $secret := lookup "v1" "Secret" .Release.Namespace $name }}
   {{- if and $secret (not ($secret.data).secret) }}
-    {{- fail (printf "The Secret %s exists, but has no key `secret`. Add that key with the output of `openssl rand -hex 32`, or set existingSecret." $name) }}
+    {{- fail (printf "The Secret %s exists, but has no key `secret`. Add that key with its earlier value, or set existingSecret. For a first installation, use the output of `openssl rand -hex 32`." $name) }}
   {{- end }}
   {{- if and .Release.IsUpgrade (not $secret) }}
     {{- fail (printf "The Secret %s is missing, and a new one would sign everybody out. Create it again with its earlier value, or set existingSecret. If this upgrade adds the chart as a dependency, create it with the key `secret` and the output of `openssl rand -hex 32`. If it changes fullnameOverride, take that back." $name) }}

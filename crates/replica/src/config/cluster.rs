@@ -79,11 +79,12 @@ pub(super) fn name(checker: &mut Checker<'_>) -> Option<ClusterName> {
     if checker.is_set(NAME) || !secret::is_set(checker) {
         if checker.has_files() {
             let example = "name = \"…\" to [cluster] for certificate files, or set \
-                           REPLICA__CLUSTER__SECRET to the output of `replica-node secret`";
+                           REPLICA__CLUSTER__SECRET to the secret of the other nodes (for a new \
+                           cluster, the output of `replica-node secret`)";
             checker.require(NAME, example);
         } else if !checker.is_set(NAME) {
-            let example = "REPLICA__CLUSTER__SECRET with the output of `replica-node secret`, or \
-                           use a configuration file";
+            let example = "REPLICA__CLUSTER__SECRET with the secret of the other nodes (for a new \
+                           cluster, the output of `replica-node secret`), or use a configuration file";
             checker.require(secret::SECRET, example);
         }
         return checker.parse(NAME, str::parse);

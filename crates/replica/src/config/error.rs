@@ -272,18 +272,22 @@ pub enum Fault {
     /// A secret could be guessed, or is incomplete.
     #[error(
         "is weak or incomplete: secret {position} is not 32 random bytes in hexadecimal or base64; \
-         create one with `replica-node secret`"
+         copy it from the other nodes, or run `replica-node secret` for a new cluster or a rotation"
     )]
     WeakSecret {
         /// Its position in the list, from 1.
         position: usize,
     },
     /// The list of secrets is empty.
-    #[error("holds no secret; create one with `replica-node secret`")]
+    #[error(
+        "holds no secret; copy the secret of the other nodes, or for a new cluster create one with \
+         `replica-node secret`"
+    )]
     NoSecret,
     /// A file of secrets is missing or cannot be read.
     #[error(
-        "cannot be read ({0}); correct the path, or save the output of `replica-node secret` there"
+        "cannot be read ({0}); correct the path, or save the secret of the other nodes there (for a \
+         new cluster, the output of `replica-node secret`)"
     )]
     NoSecretFile(io::Error),
     /// No certificate could be issued with the secret.

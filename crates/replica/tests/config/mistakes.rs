@@ -307,7 +307,8 @@ fn missing_keys_are_shown_with_an_example() {
     assert_eq!(
         read("").unwrap_err().to_string(),
         "configuration: cluster.name is missing; add name = \"…\" to [cluster] for certificate \
-         files, or set REPLICA__CLUSTER__SECRET to the output of `replica-node secret`\n\
+         files, or set REPLICA__CLUSTER__SECRET to the secret of the other nodes (for a new \
+         cluster, the output of `replica-node secret`)\n\
          configuration: cluster.seeds is missing; add seeds = [\"host:7001\", …] to \
          [cluster]; with seeds = [] this node founds a cluster alone"
     );

@@ -50,6 +50,24 @@ fn missing_variables_are_named() {
     assert!(error.contains("add REPLICA__CLUSTER__SEEDS"), "{error}");
 }
 
+/// A node with a new secret cannot join, and a cluster with a new secret signs everybody out.
+#[test]
+fn a_new_secret_is_advised_only_for_a_new_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let missing_file = folder.path().join("secret");
+    for loaded in [
+        load(&[]),
+        super::read(""),
+        with_secret(""),
+        with_secret(&generate_secret()[..62]),
+        load(&[("CLUSTER__SECRET_FILE", missing_file.to_str().unwrap())]),
+    ] {
+        let error = loaded.unwrap_err().to_string();
+        assert!(error.contains("the other nodes"), "{error}");
+        assert!(error.contains("for a new cluster"), "{error}");
+    }
+}
+
 #[test]
 fn a_weak_secret_is_refused_and_not_shown() {
     let good = generate_secret();
@@ -64,8 +82,8 @@ fn a_weak_secret_is_refused_and_not_shown() {
         assert_eq!(
             with_secret(&format!("{good},{weak}")).unwrap_err().to_string(),
             "environment variable REPLICA__CLUSTER__SECRET: cluster.secret is weak or incomplete: \
-             secret 2 is not 32 random bytes in hexadecimal or base64; create one with \
-             `replica-node secret`"
+             secret 2 is not 32 random bytes in hexadecimal or base64; copy it from the other \
+             nodes, or run `replica-node secret` for a new cluster or a rotation"
         );
     }
     assert!(with_secret("").unwrap_err().to_string().contains("holds no secret"));

@@ -50,7 +50,7 @@ pub enum IssueError {
     #[error(transparent)]
     Identity(#[from] Box<IdentityError>),
     /// A file of the authority cannot be read.
-    #[error("cannot read {path}: {source}; create an authority with `cert ca`")]
+    #[error("cannot read {path}: {source}; correct the path, or for a new cluster run `cert ca`")]
     Read {
         /// The file.
         path: PathBuf,
@@ -58,7 +58,10 @@ pub enum IssueError {
         source: io::Error,
     },
     /// The certificate of the authority was not written by [`Ca::create`].
-    #[error("{path} is not a cluster's CA certificate; create one with `cert ca`")]
+    #[error(
+        "{path} is not a cluster's CA certificate; correct the path, or for a new cluster run \
+         `cert ca`"
+    )]
     NotAnAuthority {
         /// The file.
         path: PathBuf,
