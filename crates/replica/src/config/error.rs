@@ -109,7 +109,9 @@ impl fmt::Display for ValueSource {
 #[non_exhaustive]
 pub enum Fault {
     /// A file is missing or cannot be read.
-    #[error("cannot be read ({0}); correct the path, or create the file with `replica-node cert`")]
+    #[error(
+        "cannot be read ({0}); correct the path, or create the file with `replica-node cert node`"
+    )]
     Unreadable(io::Error),
     /// The file is unreasonably large.
     #[error("is longer than {bytes_max} bytes; check the path")]
@@ -272,7 +274,7 @@ pub enum Fault {
     /// A secret could be guessed, or is incomplete.
     #[error(
         "is weak or incomplete: secret {position} is not 32 random bytes in hexadecimal or base64; \
-         copy it from the other nodes, or run `replica-node secret` for a new cluster or a rotation"
+         copy it from the other nodes, or for a new cluster create one with `replica-node secret`"
     )]
     WeakSecret {
         /// Its position in the list, from 1.
@@ -286,8 +288,8 @@ pub enum Fault {
     NoSecret,
     /// A file of secrets is missing or cannot be read.
     #[error(
-        "cannot be read ({0}); correct the path, or save the secret of the other nodes there (for a \
-         new cluster, the output of `replica-node secret`)"
+        "cannot be read ({0}); correct the path, or copy the file from the other nodes (for a new \
+         cluster, save the output of `replica-node secret` there)"
     )]
     NoSecretFile(io::Error),
     /// No certificate could be issued with the secret.

@@ -415,7 +415,7 @@ fn files_that_cannot_be_read_are_named() {
         load(&path),
         format!(
             "{} cannot be read (No such file or directory (os error 2)); correct the path, or \
-             create the file with `replica-node cert`",
+             create the file with `replica-node cert node`",
             path.display()
         )
     );

@@ -83,7 +83,7 @@ fn a_weak_secret_is_refused_and_not_shown() {
             with_secret(&format!("{good},{weak}")).unwrap_err().to_string(),
             "environment variable REPLICA__CLUSTER__SECRET: cluster.secret is weak or incomplete: \
              secret 2 is not 32 random bytes in hexadecimal or base64; copy it from the other \
-             nodes, or run `replica-node secret` for a new cluster or a rotation"
+             nodes, or for a new cluster create one with `replica-node secret`"
         );
     }
     assert!(with_secret("").unwrap_err().to_string().contains("holds no secret"));

@@ -57,7 +57,8 @@ fn a_missing_file_is_reported_at_its_key() {
     assert_eq!(
         error.to_string(),
         "configuration: session.token_keys = \"our.keys\" cannot be read (No such file or \
-         directory (os error 2)); correct the path, or create the file with `replica-node cert`"
+         directory (os error 2)); correct the path, or create the file with \
+         `replica-node cert node`"
     );
 }
 

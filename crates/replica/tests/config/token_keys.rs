@@ -65,7 +65,7 @@ fn a_missing_file_and_a_short_key_are_named() {
         load(&path).unwrap_err(),
         format!(
             "{}: session.token_keys cannot be read (No such file or directory (os error 2)); \
-             correct the path, or create the file with `replica-node cert`",
+             correct the path, or create the file with `replica-node cert node`",
             path.display()
         )
     );
