@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 6] = [
+const RELEASES: [ReleaseTraits; 7] = [
+    ReleaseTraits {
+        commit: "8ea3c3ebd1ff50d82f3c49b3b5612e2ff6040043",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "f4f03e196d0b4f3191f1b7be0bac696b3688b5ec",
         wire_version: 7,
