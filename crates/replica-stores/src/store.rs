@@ -23,13 +23,82 @@ const DELETED_MAX: usize = 4_096;
 /// The next request may reach any node, without a token that says what it must have.
 const ACK_LEVEL: Ack = Ack::All;
 
-/// Stores the sessions of tower-sessions and actix-session in a [`Replica`]. Each entry is an
-/// attribute, as JSON. Do not use names that start with `replica.` in your application.
+/// A session store for tower-sessions and actix-session that shares the sessions between your
+/// instances. Use it in place of your Redis or memory store, and keep your handlers.
+///
+/// # With tower-sessions
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use axum::{Router, http::StatusCode, routing::get};
+/// use replica::Replica;
+/// use replica_stores::ReplicaStore;
+/// use tower_sessions::{Session, SessionManagerLayer};
+///
+/// async fn show(session: Session) -> Result<String, StatusCode> {
+///     let theme = session.get("theme").await.or(Err(StatusCode::INTERNAL_SERVER_ERROR))?;
+///     Ok(theme.unwrap_or_default())
+/// }
+///
+/// async fn choose(session: Session, theme: String) -> Result<(), StatusCode> {
+///     session.insert("theme", theme).await.or(Err(StatusCode::INTERNAL_SERVER_ERROR))
+/// }
+///
+/// let replica = Replica::local().await?; // for a cluster: Replica::start
+/// let store = ReplicaStore::new(&replica).with_rolling_sessions();
+/// let app = Router::new()
+///     .route("/theme", get(show).post(choose))
+///     .layer(store.layer(SessionManagerLayer::new(store.clone())));
+///
+/// // In a test:
+/// let mut browser = replica::testing::Browser::default();
+/// browser.post(&app, "/theme", "dark").await;
+/// assert_eq!(browser.get(&app, "/theme").await.body(), "dark");
+/// # Ok(()) }
+/// ```
+///
+/// With axum-login, pass its `AuthManagerLayer` to `store.layer`.
+///
+/// # With actix-session
+///
+/// ```
+/// # #[actix_web::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use actix_session::{Session, SessionMiddleware};
+/// use actix_web::{App, cookie::Key, test, web};
+/// use replica_stores::ReplicaStore;
+///
+/// async fn choose(session: Session) -> actix_web::Result<&'static str> {
+///     session.insert("theme", "dark")?;
+///     Ok("saved")
+/// }
+///
+/// # let replica = replica::Replica::local().await?;
+/// # let cookie_secret = replica::config::generate_secret();
+/// let key = Key::from(cookie_secret.as_bytes()); // 64 bytes, the same on every instance
+/// let store = ReplicaStore::new(&replica).with_rolling_sessions();
+/// let app = App::new()
+///     .wrap(SessionMiddleware::new(store.clone(), key))
+///     .wrap(store.middleware())
+///     .route("/", web::post().to(choose));
+///
+/// // In a test:
+/// let app = test::init_service(app).await;
+/// let response = test::TestRequest::post().send_request(&app).await;
+/// assert!(response.response().cookies().any(|cookie| cookie.name() == "id"));
+/// # Ok(()) }
+/// ```
+///
+/// # Users and entries
 ///
 /// A user of axum-login or actix-identity is also the user of the session here: when memory is
 /// short, the session is not among the first to end, and [`Replica::end_all`] signs the user out
 /// everywhere. If you keep the user yourself, name the entry with
 /// [`with_user_entry`](Self::with_user_entry).
+///
+/// Each entry is stored on its own, as JSON, so parallel requests that write different entries keep
+/// each other's writes. Do not use names that start with `replica.` in your application.
 #[derive(Clone)]
 pub struct ReplicaStore {
     pub(crate) replica: Replica,
@@ -64,6 +133,8 @@ struct Deleted {
 
 impl ReplicaStore {
     /// A store on this node. Clones share it.
+    ///
+    /// See the example of [`ReplicaStore`].
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
         Self {
@@ -83,8 +154,26 @@ impl ReplicaStore {
     }
 
     /// Names the entry in which your application keeps the id of the signed-in user, as a string or
-    /// a number. A login gets a new session id. With tower-sessions that needs `ReplicaStore::layer`,
-    /// or `cycle_id` after you have written the entry; the store logs an error without both.
+    /// a number. [`Replica::end_all`] then finds the user's sessions.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// let store = replica_stores::ReplicaStore::new(&replica).with_user_entry("user_id");
+    /// # let session = tower_sessions::Session::new(None, std::sync::Arc::new(store), None);
+    ///
+    /// // In your login handler, after you have checked the password:
+    /// session.insert("user_id", 42).await?;
+    /// # session.save().await?;
+    ///
+    /// // Later, on any node:
+    /// assert_eq!(replica.end_all("42").await?.ended, 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// A login gets a new session id. With tower-sessions that needs `ReplicaStore::layer`, or
+    /// `cycle_id` after you have written the entry; the store logs an error without both.
     ///
     /// If the entry holds a struct, the login works, but [`Replica::end_all`] does not find the user
     /// by a field of it, and the store warns once. Keep the id in an entry of its own.
@@ -97,16 +186,31 @@ impl ReplicaStore {
         self
     }
 
-    /// Lets the layer of this store keep a user signed in when a request without the cookie starts a
-    /// session: a form of another site, or a script beside the login of a first visit. Such a
-    /// session goes into the cookie `id.fallback`, and a login also sets `id.user`.
+    /// Keeps a user signed in when a request arrives without the session cookie, and starts a
+    /// second session.
     ///
-    /// The libraries do not show what such a request means, so check these first:
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// let store = replica_stores::ReplicaStore::new(&replica).with_spare_cookies();
+    /// # Ok(()) }
+    /// ```
     ///
-    /// - The store knows your users, or you change the id at every login.
-    /// - No logout relies on replacing the cookie. From another site, `flush` or `clear` followed by
-    ///   an `insert` leaves the user signed in.
-    /// - Every route and service that reads the cookie has the layer of this store.
+    /// A browser omits the cookie when another site, such as a payment page, posts a form to yours.
+    /// It also has none yet when a script sends a request during a new visitor's login. If the
+    /// handler then writes to the session, the new cookie normally overwrites the user's cookie.
+    /// With this option, the user stays signed in, and the second session is lost instead.
+    ///
+    /// The store's layer or middleware uses two more cookies for this: `id.fallback` holds an
+    /// anonymous session, and `id.user` shows that a user is signed in.
+    ///
+    /// Turn it on only if all of these hold:
+    ///
+    /// - The store [knows your users](Self::with_user_entry), or you change the id at every login.
+    /// - No other site posts to a logout handler that calls `flush` or `clear`, and then `insert`.
+    ///   That looks like a second session, so the user would stay signed in.
+    /// - Every route and service that reads the cookie has the store's layer or middleware.
     #[must_use]
     pub const fn with_spare_cookies(mut self) -> Self {
         self.has_spare_cookies = true;
@@ -127,6 +231,8 @@ impl ReplicaStore {
     /// Lets a new session live as long as your library moves its expiry, as with
     /// `Expiry::OnInactivity`. By default, it ends after `session.absolute_timeout` or at its first
     /// expiry, whichever is later, however much it is used.
+    ///
+    /// See the example of [`ReplicaStore`].
     #[must_use]
     pub const fn with_rolling_sessions(mut self) -> Self {
         self.has_rolling_sessions = true;

@@ -206,7 +206,77 @@ pub enum ServeError {
     Stop(#[from] StopError),
 }
 
-/// Any error that a handler can get from this crate.
+/// The error of a handler that uses a session. Return it with `?`, and it becomes a response with
+/// the right status.
+///
+/// # Example
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let replica = replica::Replica::local().await?;
+/// # let session = replica.new_session();
+/// use axum::response::IntoResponse;
+/// use replica::Session;
+///
+/// async fn account(session: Session) -> replica::Result<String> {
+///     let user = session.require_user()?;
+///     Ok(format!("Hello, {}.", user.as_str()))
+/// }
+///
+/// // In a test, with an anonymous session:
+/// assert_eq!(account(session).await.into_response().status(), 401);
+/// # Ok(()) }
+/// ```
+///
+/// The body is one line of text. `SessionLayer::on_error` can show your own pages instead, or
+/// redirect to your login page.
+///
+/// # With your own error type
+///
+/// Let this error make its own response. If you answer 500 for it, a visitor who only needs to sign
+/// in sees a server error, and `on_error` is not called.
+///
+/// ```
+/// use axum::http::StatusCode;
+/// use axum::response::{IntoResponse, Response};
+///
+/// #[derive(Debug, thiserror::Error)]
+/// enum AppError {
+///     #[error(transparent)]
+///     Session(#[from] replica::Error),
+///     #[error("wrong user or password")]
+///     WrongPassword,
+/// }
+///
+/// impl IntoResponse for AppError {
+///     fn into_response(self) -> Response {
+///         match self {
+///             Self::Session(error) => error.into_response(),
+///             Self::WrongPassword => StatusCode::UNAUTHORIZED.into_response(),
+///         }
+///     }
+/// }
+///
+/// assert_eq!(AppError::from(replica::Error::Csrf).into_response().status(), 403);
+/// ```
+///
+/// If your type wraps `anyhow::Error`, get this error back with `downcast::<replica::Error>()`.
+/// Without a type of your own, return `axum::response::Result`, which takes this error as well as a
+/// `StatusCode`.
+///
+/// # Statuses
+///
+/// | status | cause |
+/// |---|---|
+/// | 400 | The name of an attribute or a user is invalid. |
+/// | 401 | Nobody is signed in, or a refresh token was refused. |
+/// | 403 | The request comes from another origin, or has a wrong CSRF token. |
+/// | 409 | An edit conflicts with the stored attribute, or the user has too many sessions. |
+/// | 410 | The session ended during the request. |
+/// | 413 | The session would be too large. |
+/// | 500 | Your program has a mistake, such as a missing layer or a value of another type. |
+/// | 503 | The session cannot be read or written now. The visitor stays signed in, and can try again. |
 #[derive(Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -1,13 +1,57 @@
 //! Web sessions that the nodes of a service share. Embed this crate, and any node can answer any
 //! request.
 //!
-//! A request edits its own copy of a [`Session`] without waiting, and commits all edits at once.
-//! Programs without HTTP use [`Replica::open`] and [`Session::save`].
+//! Each instance of your service runs a *node*, and the nodes copy sessions to each other. You need
+//! no Redis and no sticky routing, and users stay signed in when an instance crashes.
+//!
+//! The package is `replica-sessions`, and your code imports it as `replica`. It is made for axum
+//! 0.8 on tokio. For tower-sessions and actix-session, add the package `replica-stores`. Programs
+//! without HTTP use [`Replica::open`] and [`Session::save`].
 //!
 #![cfg_attr(feature = "axum", doc = include_str!("web/overview.md"))]
-#![cfg_attr(feature = "axum", doc = "\n# Example\n\n```no_run")]
+#![cfg_attr(feature = "axum", doc = "```no_run")]
 #![cfg_attr(feature = "axum", doc = include_str!("../examples/counter.rs"))]
 #![cfg_attr(feature = "axum", doc = "```")]
+//!
+//! # From one node to three
+//!
+//! `Replica::local()` runs alone. For a cluster, start each instance with
+//! `Replica::start(Config::from_env()?)`; your handlers stay the same. Give all instances the same
+//! secret, and each other's addresses, which are called *seeds*. This runs three instances of a
+//! program `my-service` that takes its HTTP address as an argument:
+//!
+//! ```sh
+//! export REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)
+//! export REPLICA__CLUSTER__SEEDS=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+//! export REPLICA__SESSION__COOKIE__SECURE=false
+//! for n in 1 2 3; do
+//!     REPLICA__NODE__LISTEN=127.0.0.1:700$n target/debug/my-service 127.0.0.1:808$n &
+//! done
+//! ```
+//!
+//! All three ports now show the same session, and you can kill any one instance. The third variable
+//! lets the cookies work without HTTPS, and is only for local trials.
+//!
+//! On separate machines, set only the secret and the seeds, and open UDP port 7001 between them.
+//! If all nodes stop, the sessions are gone, unless you set `persistence.dir`. The module
+//! [`config`] explains the settings.
+//!
+//! # Cargo features
+//!
+//! | feature | default | what it adds |
+//! |---|---|---|
+//! | `axum` | yes | the layers, the extractors and `Replica::serve` |
+//! | `local` | yes | `Replica::local`, a node without a configuration |
+//! | `aws-lc-rs` | yes | encryption between nodes with aws-lc |
+//! | `ring` | no | the same with ring |
+//! | `testing` | no | the module `testing`: a browser, a cluster in one process, and a clock that you can move |
+//!
+//! You need one of `aws-lc-rs` and `ring`. If your program uses rustls, choose the same provider.
+//! For ring, set `default-features = false` and `features = ["axum", "local", "ring"]`.
+//!
+//! Enable `testing` in your `[dev-dependencies]`. The examples on these pages need it for their
+//! lines after "In a test". The feature `keyspace` is only for `replica-node`, and `next` does
+//! nothing.
 #![warn(unnameable_types)]
 
 mod cluster;

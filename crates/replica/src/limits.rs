@@ -13,8 +13,7 @@ pub const SHARDS: u16 = 16;
 pub(crate) const READERS: usize = 16;
 
 /// A request that waits longer than this for a copy of its session fails and can be retried. If no
-/// node that may have the session reconnects, it fails within
-/// `protocol::limits::RECONNECT_GRACE_MS`.
+/// node that may have the session reconnects, it fails sooner.
 pub const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request that waits longer than this for this process to become a member again fails. A live

@@ -8,10 +8,13 @@ use crate::replica::Replica;
 use crate::secrets::Secrets;
 
 impl Replica {
-    /// Starts a standalone node that keeps its sessions in memory. It needs no certificate, no
-    /// configuration and no other node: for a first try, for development and for tests. All
-    /// settings have their defaults, except that cookies also work over plain HTTP. It reads no
-    /// `REPLICA__…` variable, and warns if one is set.
+    /// Starts a node that runs alone and needs no configuration: for a first try, for development
+    /// and for tests.
+    ///
+    /// See the example of [`Replica`].
+    ///
+    /// The node keeps its sessions in memory. All settings have their defaults, except that cookies
+    /// also work over plain HTTP. It reads no `REPLICA__…` variable, and warns if one is set.
     ///
     /// For a cluster, use [`start`](Self::start); nothing else changes in the program.
     ///
@@ -24,8 +27,17 @@ impl Replica {
         Self::local_with("").await
     }
 
-    /// Like [`local`](Self::local), with some settings of the configuration file, for example
-    /// `session.max_per_user = 5`. `cluster`, `tls` and `session.token_keys` do not apply here.
+    /// Like [`local`](Self::local), with some [settings](crate::config) in TOML.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let replica = replica::Replica::local_with("session.idle_timeout = '10m'").await?;
+    /// assert_eq!(replica.config().session().idle_timeout.as_secs(), 600);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// `cluster`, `tls` and `session.token_keys` do not apply here.
     ///
     /// With `persistence.dir = "sessions"`, sessions survive a restart of the program. The node
     /// keeps its key in that folder, beside the log.

@@ -34,9 +34,56 @@ use crate::runtime::{NodeRuntime, Spawner};
 use crate::session::namespace::{Applications, Namespace};
 use crate::session::repository::Repository;
 
-/// A running node of the cluster. Clones share the same node. Call [`stop`](Self::stop) for a clean
-/// shutdown: if the last clone and the last [`Session`](crate::Session) are dropped without it, the
-/// node stops at once.
+/// The *node*: the part of your program that stores sessions, and copies them to your other
+/// instances. Start one in `main`.
+///
+/// # Example
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use axum::{Router, extract::State, routing::get};
+/// use replica::{AuthUser, Replica, SessionLayer};
+///
+/// async fn devices(
+///     State(replica): State<Replica>,
+///     AuthUser(user): AuthUser,
+/// ) -> replica::Result<String> {
+///     let sessions = replica.sessions_of(user.as_str()).await?;
+///     Ok(format!("Devices: {}", sessions.len()))
+/// }
+///
+/// // In a cluster: Replica::start(Config::from_env()?).await?
+/// let replica = Replica::local().await?;
+/// let app = Router::new()
+///     .route("/devices", get(devices))
+///     .layer(SessionLayer::new(&replica))
+///     .with_state(replica.clone()); // clones share the node
+///
+/// // `main` ends with `replica.serve(listener, app).await`. In a test:
+/// let mut ada = replica::testing::Browser::signed_in(&replica, "ada").await?;
+/// assert_eq!(ada.get(&app, "/devices").await.body(), "Devices: 1");
+/// # Ok(()) }
+/// ```
+///
+/// # Methods by task
+///
+/// | to | call |
+/// |---|---|
+/// | start a node of a cluster | [`start`](Self::start) |
+#[cfg_attr(feature = "local", doc = "| start a node alone | [`local`](Self::local) |")]
+#[cfg_attr(feature = "axum", doc = "| serve HTTP until SIGTERM | [`serve`](Self::serve) |")]
+/// | list and end the sessions of a user | [`sessions_of`](Self::sessions_of), [`end_one`](Self::end_one), [`end_all`](Self::end_all) |
+/// | use a session outside of a request | [`open`](Self::open), [`open_one`](Self::open_one), [`new_session`](Self::new_session) |
+/// | give API clients refresh tokens | [`create_refresh_token`](Self::create_refresh_token), [`refresh`](Self::refresh) |
+/// | run several applications | [`namespace`](Self::namespace) |
+/// | monitor | [`health`](Self::health), [`metrics`](Self::metrics), [`status`](Self::status), [`events`](Self::events) |
+///
+/// # Shutdown
+///
+/// `serve` stops the node cleanly. With another server, use [`drain_on`](Self::drain_on) and
+/// [`stop`](Self::stop). If the last clone and the last [`Session`](crate::Session) are dropped
+/// without that, the node stops at once, and hands nothing over.
 #[derive(Clone)]
 pub struct Replica {
     pub(crate) shared: Arc<Shared>,
@@ -120,6 +167,8 @@ impl Replica {
 
     /// Completes once this node has caught up with the others and serves every session without
     /// help.
+    ///
+    /// See the example of [`start`](Self::start).
     pub async fn ready(&self) {
         // The sender lives as long as the driver, which this handle holds.
         let _ = self.shared.driver.synced().wait_for(|synced| *synced).await;
@@ -146,12 +195,31 @@ impl Replica {
         self.shared.driver.example_closed().await;
     }
 
-    /// For the graceful shutdown of a server. Waits for `signal`, or for an operator who drains
-    /// this node. Then `/health` reports that the node is draining, and the handover of its sessions
-    /// begins. The future completes after `node.drain_grace`, so that balancers can react. A node
-    /// that has never joined its cluster skips this time, and so does one whose
-    /// [`shutdown_signal`](crate::shutdown_signal) was Ctrl-C in a terminal.
-    /// `SessionLayer` then ends its event streams. Call [`stop`](Self::stop) afterwards.
+    /// Returns the shutdown signal for a server of your own. Call [`stop`](Self::stop) when that
+    /// server has finished.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let app = axum::Router::new();
+    /// # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    /// # let shutdown_signal = || async {};
+    /// axum::serve(listener, app.merge(replica.health_routes()))
+    ///     .with_graceful_shutdown(replica.drain_on(shutdown_signal()))
+    ///     .await?;
+    /// assert!(!replica.health().is_ready());
+    /// replica.stop().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The future waits for `signal`, usually [`shutdown_signal`](crate::shutdown_signal), or for
+    /// an operator who drains this node. Then `/health` reports that the node is draining, and the
+    /// handover of its sessions begins. The future completes after `node.drain_grace`, so that
+    /// balancers can react. `SessionLayer` then ends its event streams.
+    ///
+    /// A node that has never joined its cluster skips this time, and so does one whose
+    /// `shutdown_signal` was Ctrl-C in a terminal.
     pub fn drain_on<S>(&self, signal: S) -> impl Future<Output = ()> + Send + 'static + use<S>
     where
         S: Future<Output = ()> + Send + 'static,
@@ -192,6 +260,8 @@ impl Replica {
     /// Stops this node cleanly. It accepts no more requests for sessions, hands over its sessions
     /// and leaves the cluster (at most `node.drain_timeout`). Then it waits until all reachable
     /// nodes have its writes (at most [`FLUSH_TIMEOUT`]), and closes.
+    ///
+    /// See the example of [`drain_on`](Self::drain_on).
     ///
     /// # Errors
     /// [`StopError`] if other nodes or its log still lack writes of this node. It is stopped

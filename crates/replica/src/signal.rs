@@ -17,9 +17,13 @@ const COPIES_WITHIN: Duration = Duration::from_millis(500);
 
 static IS_STOPPED_FROM_TERMINAL: AtomicBool = AtomicBool::new(false);
 
-/// Listens for Ctrl-C and SIGTERM from this call on, and completes on the first of them. Another
-/// one, at least half a second later, ends the process at once with status 3, even while its
-/// threads are blocked. On Windows, Ctrl-Break and the shutdown of the system count as SIGTERM.
+/// Waits for Ctrl-C or SIGTERM, for the graceful shutdown of your own server.
+///
+/// See the example of [`Replica::drain_on`](crate::Replica::drain_on).
+///
+/// It listens from this call on. A second signal, at least half a second later, ends the process at
+/// once with status 3, even while its threads are blocked. On Windows, Ctrl-Break and the shutdown
+/// of the system count as SIGTERM.
 ///
 /// # Panics
 /// If the process cannot listen for signals.

@@ -31,8 +31,24 @@ use crate::session::namespace::Applications;
 use crate::status::risks::watch_risks;
 
 impl Replica {
-    /// Starts this node. It finds the other nodes, joins their cluster or founds a new one with
-    /// them, and catches up. Requests wait until the node is a member, but only in its first 15 s.
+    /// Starts a node of a cluster, with the settings of a [`Config`].
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use replica::{Config, Replica};
+    /// # let secret = replica::config::generate_secret();
+    /// # let cluster = format!("[cluster]\nseeds = []\nsecret = '{secret}'");
+    /// # let text = format!("node.listen = '127.0.0.1:0'\n{cluster}");
+    /// # let config = Config::from_toml(&text, ".")?;
+    /// let replica = Replica::start(config).await?; // usually from `Config::from_env()?`
+    /// replica.ready().await; // optional
+    /// assert!(replica.health().is_ready());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The node finds the other nodes, joins their cluster or founds a new one with them, and
+    /// catches up. Requests wait until the node is a member, but only in its first 15 s.
     /// [`ready`](Self::ready) completes when it serves every session without help.
     ///
     /// The node runs on threads of its own, so a handler that blocks does not hold it up. The threads

@@ -104,7 +104,17 @@ impl fmt::Display for ValueSource {
     }
 }
 
-/// What is wrong with a value or a file. Each message is a predicate and ends with the remedy.
+/// What is wrong with a setting or a file, for a program that reacts to one kind of mistake.
+///
+/// ```
+/// use replica::{Config, config::Fault};
+///
+/// let error = Config::from_toml("[session", ".").unwrap_err();
+/// assert!(matches!(error.problems()[0].fault(), Fault::Syntax(_)));
+/// ```
+///
+/// To tell a person, print the [`ConfigError`] or the [`Problem`]. A fault prints only the end of
+/// their sentence, without the file and the key: "is not UTF-8; convert it to UTF-8".
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Fault {

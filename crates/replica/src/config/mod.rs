@@ -1,20 +1,22 @@
-//! Configuration: reads files and environment variables into one checked [`Config`].
+//! The settings of a node, from a file or from environment variables.
 //!
-//! ```text
-//!  defaults < files in order < environment     source   one tree; knows the origin of each value
-//!                  │
-//!                  ▼
-//!    each key: type, default, bounds           node, cluster, replication, session, cookie, limits
-//!                  │                           (they read with check and strict)
-//!                  ▼
-//!            any other keys?                   keys
-//!                  │
-//!                  ▼
-//!               Config                         section   valid, needs no further checks
-//! ```
-//!
-//! `replication.mode` is a word that stands for a number of copies. Only this module knows the
-//! word; all others use the number.
+#![doc = include_str!("overview.md")]
+
+// How a configuration is read, and by which modules:
+//
+//  defaults < files in order < environment     source   one tree; knows the origin of each value
+//                  │
+//                  ▼
+//    each key: type, default, bounds           node, cluster, replication, session, cookie, limits
+//                  │                           (they read with check and strict)
+//                  ▼
+//            any other keys?                   keys
+//                  │
+//                  ▼
+//               Config                         section   valid, needs no further checks
+//
+// `replication.mode` is a word that stands for a number of copies. Only this module knows the
+// word; all others use the number.
 
 mod check;
 mod cluster;
@@ -101,7 +103,32 @@ pub(crate) use warnings::EMPTY_SEEDS;
 /// The file in `node.data_dir` with the newest revocation lists.
 const KEPT_REVOCATIONS: &str = "revoked.pem";
 
-/// A checked configuration. `Debug` hides the secrets, and the values in `[app]`.
+/// The settings of a node, for [`Replica::start`](crate::Replica::start).
+///
+/// A service reads them with [`from_env`](Self::from_env), or from a file with
+/// [`load`](Self::load). The module [`config`](crate::config) shows what to set.
+///
+/// # Example
+///
+/// A test can give them as text:
+///
+/// ```
+/// use replica::{Config, config::generate_secret};
+///
+/// let secret = generate_secret(); // all nodes need the same one
+/// let text = format!(
+///     "cluster.secret = '{secret}'
+///      cluster.seeds = ['10.0.0.1', '10.0.0.2', '10.0.0.3']
+///      session.idle_timeout = '10m'"
+/// );
+/// let config = Config::from_toml(&text, ".")?;
+/// assert_eq!(config.session().idle_timeout.as_secs(), 600);
+/// assert!(config.session().cookie.secure); // a default
+/// # Ok::<(), replica::config::ConfigError>(())
+/// ```
+///
+/// Reading checks every key and value, and there are no setters. `Debug` hides the secrets, and the
+/// values in `[app]`.
 #[derive(Clone)]
 pub struct Config {
     node: NodeSection,
@@ -122,9 +149,18 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the environment, without a file. Two variables are enough, the same on every node:
+    /// Reads the settings from environment variables, without a file.
     ///
-    /// - `REPLICA__CLUSTER__SECRET`: the output of `replica-node secret`.
+    /// ```no_run
+    /// # use replica::{Config, Replica};
+    /// # async fn start() -> Result<(), replica::StartError> {
+    /// let replica = Replica::start(Config::from_env()?).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Two variables are enough, the same on every node:
+    ///
+    /// - `REPLICA__CLUSTER__SECRET`: the output of `openssl rand -hex 32` or `replica-node secret`.
     /// - `REPLICA__CLUSTER__SEEDS`: a DNS name of all nodes, or their addresses with commas.
     ///
     /// # Errors
@@ -137,6 +173,13 @@ impl Config {
 
     /// Reads a file. Environment variables override it: `REPLICA__SESSION__IDLE_TIMEOUT` sets
     /// `session.idle_timeout`.
+    ///
+    /// ```no_run
+    /// let config = replica::Config::load("node.toml")?;
+    /// # Ok::<(), replica::config::ConfigError>(())
+    /// ```
+    ///
+    /// The module [`config`](crate::config) shows such a file.
     ///
     /// A relative path in a file is relative to the folder of that file; in a variable, to the
     /// working directory.
@@ -170,6 +213,8 @@ impl Config {
 
     /// Reads a configuration from a string, without the environment; for tests and for programs
     /// that generate their configuration. Relative paths start from `folder`.
+    ///
+    /// See the example of [`Config`].
     ///
     /// # Errors
     /// Same as [`load`](Self::load). Messages call the text `configuration`.
@@ -225,6 +270,10 @@ impl Config {
 
     /// All keys that can be set, with their section, sorted. `cluster.members` and `app` accept
     /// further keys with any name.
+    ///
+    /// ```
+    /// assert!(replica::Config::keys().iter().any(|key| key == "session.idle_timeout"));
+    /// ```
     #[must_use]
     pub fn keys() -> Vec<String> {
         let layers = Layers::default();
@@ -287,8 +336,22 @@ impl Config {
         })
     }
 
-    /// The section `[app]` of the embedding program. Give `T` the attribute
-    /// `#[serde(deny_unknown_fields)]` to detect misspelled keys.
+    /// Reads your program's own settings from the section `[app]`.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// #[derive(serde::Deserialize)]
+    /// #[serde(deny_unknown_fields)] // detects misspelled keys
+    /// struct App {
+    ///     port: u16, // `port` in `[app]`, or REPLICA__APP__PORT
+    /// }
+    ///
+    /// let replica = replica::Replica::local_with("app.port = 8080").await?;
+    /// let app: App = replica.config().app()?;
+    /// assert_eq!(app.port, 8080);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// A value is missing or has the wrong type.
@@ -298,7 +361,7 @@ impl Config {
         strict::read(&self.layers, keys::APP, value).map_err(|problem| (*problem).into())
     }
 
-    /// `[node]`
+    /// The section `[node]`: the name and the addresses of this node, and how it stops.
     #[must_use]
     pub fn node(&self) -> &NodeSection {
         &self.node
@@ -315,19 +378,19 @@ impl Config {
         self.has_secret() && self.node.name.is_none()
     }
 
-    /// `[cluster]`
+    /// The section `[cluster]`: how the nodes find each other, and what they do without a majority.
     #[must_use]
     pub fn cluster(&self) -> &ClusterSection {
         &self.cluster
     }
 
-    /// `[replication]`
+    /// The section `[replication]`: how many nodes hold a session, and how many confirm a write.
     #[must_use]
     pub fn replication(&self) -> &ReplicationSection {
         &self.replication
     }
 
-    /// `[session]`
+    /// The section `[session]`: timeouts, size limits and cookies.
     #[must_use]
     pub fn session(&self) -> &SessionSection {
         &self.session
@@ -340,7 +403,10 @@ impl Config {
         self.secrets.is_some()
     }
 
-    /// `[tls]`
+    /// The section `[tls]`: the paths of this node's certificate, its key and the CA certificate.
+    ///
+    /// These files secure the connections between nodes, and have nothing to do with your HTTPS. A
+    /// node that [has a secret](Self::has_secret) does not read them.
     #[must_use]
     pub fn tls(&self) -> &TlsPaths {
         &self.tls
@@ -357,7 +423,7 @@ impl Config {
         RevocationPaths { given: Some(self.revoked.clone()), kept }
     }
 
-    /// `[limits]`
+    /// The section `[limits]`: limits of memory, and of the traffic between nodes.
     #[must_use]
     pub fn limits(&self) -> &LimitsSection {
         &self.limits
@@ -384,3 +450,30 @@ impl fmt::Debug for Config {
             .finish()
     }
 }
+
+/// Checks that the file and the variables in this module's documentation are valid and equal.
+///
+/// ```
+/// use replica::{Config, config::generate_secret};
+///
+/// let page = std::fs::read_to_string("src/config/overview.md")?;
+/// let block = |language| page.split("```").find_map(|part| part.strip_prefix(language)).unwrap();
+/// let secret = generate_secret();
+/// let secret = [("REPLICA__CLUSTER__SECRET", secret.as_str())];
+///
+/// let file = tempfile::NamedTempFile::new()?;
+/// std::fs::write(&file, block("toml"))?;
+/// let from_file = Config::load_with(&[&file], secret)?;
+///
+/// let variables = block("sh").split_whitespace().filter_map(|word| word.split_once('='));
+/// std::fs::write(&file, "")?;
+/// let from_variables = Config::load_with(&[&file], variables.chain(secret))?;
+///
+/// assert_eq!(from_file.cluster(), from_variables.cluster());
+/// assert_eq!(from_file.replication(), from_variables.replication());
+/// assert_eq!(from_file.session(), from_variables.session());
+/// assert_eq!(from_file.persistence(), from_variables.persistence());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[cfg(doctest)]
+struct Overview;

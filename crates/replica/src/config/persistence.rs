@@ -53,7 +53,7 @@ pub(super) fn read(
 }
 
 impl Config {
-    /// `[persistence]`
+    /// The section `[persistence]`: whether and where this node keeps its sessions on disk.
     #[must_use]
     pub fn persistence(&self) -> &PersistenceSection {
         &self.persistence

@@ -20,6 +20,8 @@ impl Replica {
     /// valid for `lifetime`, at most 30 days. For browsers,
     /// [`SignIn::remember`](crate::SignIn::remember) does all of this.
     ///
+    /// See the example of [`refresh`](Self::refresh).
+    ///
     /// `label` describes the client in the list of the user's sessions.
     ///
     /// # Errors
@@ -36,6 +38,8 @@ impl Replica {
     /// Like [`create_refresh_token`](Self::create_refresh_token), but each
     /// [exchange](Self::refresh) starts the time again. The token expires if its client stays away
     /// for longer than `pause`, at most 30 days.
+    ///
+    /// See the example of [`refresh`](Self::refresh).
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes, or [`CommitError`](crate::CommitError).
@@ -66,6 +70,30 @@ impl Replica {
     /// Exchanges a refresh token for its successor. Give the successor to the client together with
     /// a new session or access token.
     ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use std::time::{Duration, SystemTime};
+    /// // At the login, after you have checked the password:
+    /// let week = Duration::from_secs(7 * 24 * 3600);
+    /// let token = replica.create_refresh_token("ada", week, "Phone app").await?;
+    ///
+    /// // When the client asks for a new access token:
+    /// let refreshed = replica.refresh(&token.secret()).await?;
+    /// assert_eq!(refreshed.user.as_str(), "ada");
+    ///
+    /// // Put these into the access token, and check them in each request:
+    /// let handle = refreshed.token.handle();
+    /// let issued = SystemTime::now();
+    /// assert!(!replica.is_signed_out("ada", handle, issued).await?);
+    ///
+    /// // At the logout:
+    /// replica.end_refresh_token(&refreshed.token.secret()).await?;
+    /// assert!(replica.is_signed_out("ada", handle, issued).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// A token has one successor, and rotates at most once every 30 seconds. If it is used again
     /// within that time, for example because two tabs used it at once or a response was lost, it
     /// gives the same successor. A later reuse suggests theft, so the token ends with all sessions
@@ -85,6 +113,8 @@ impl Replica {
 
     /// Ends a refresh token that a client no longer needs, and all sessions that it started.
     ///
+    /// See the example of [`refresh`](Self::refresh).
+    ///
     /// # Errors
     /// [`CommitError`](crate::CommitError); call it again.
     pub async fn end_refresh_token(&self, token: &str) -> Result<()> {
@@ -96,6 +126,8 @@ impl Replica {
     /// For access tokens, such as JWT, that are verified without a session: true unless the refresh
     /// token of the access token is alive. A token that no node knows counts as signed out: its
     /// logout may have been lost with it. So the time of issue does not matter.
+    ///
+    /// See the example of [`refresh`](Self::refresh).
     ///
     /// A node that has the sessions of the user answers from its memory. In `all-to-all` that is
     /// every node. In `primary-backup` the other nodes ask an owner, so a logout holds there too.
@@ -122,6 +154,15 @@ impl Replica {
 
     /// A secret that is the same on all nodes, for example to sign access tokens. Each `purpose`
     /// has its own. It changes when the first token key of the cluster does.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let [first, second] = replica::testing::cluster().await?;
+    /// assert_eq!(first.derive_key("jwt"), second.derive_key("jwt"));
+    /// assert_ne!(first.derive_key("jwt"), first.derive_key("download links"));
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
         self.shared.keys.read().derive(&self.repository.application.namespace.qualify(purpose))

@@ -10,8 +10,33 @@ use crate::session::events::SessionEvents;
 use crate::session::namespace::Namespace;
 
 impl Replica {
-    /// Opens the session that a client names, with the version token that the client sent. If the
-    /// session does not exist any more, the first edit creates a new one.
+    /// Opens a session by its id, in a background job or a program without the web layer.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const REPORT: replica::Register<String> = replica::Register::new("report");
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    ///
+    /// // The handler gives the job these two secrets.
+    /// let id = session.id().ok_or(replica::Error::NoSession)?;
+    /// let token = session.token();
+    ///
+    /// // In the job, on any node:
+    /// let opened = replica.open(id, token.as_deref()).await?;
+    /// opened.require_user()?; // the user may have signed out meanwhile
+    /// opened.set(REPORT, "done")?;
+    /// opened.save().await?;
+    /// # session.save().await?;
+    /// # assert_eq!(session.get(REPORT)?.as_deref(), Some("done"));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// With the [version token](Session::token), the job reads no older data than the handler did.
+    /// If the session does not exist any more, the first edit creates a new one.
     ///
     /// # Errors
     /// [`OpenError::Unavailable`] if a node that may have the session does not answer.
@@ -28,6 +53,8 @@ impl Replica {
     }
 
     /// Returns a new session. Its first commit creates it.
+    ///
+    /// See the example of [`Session::save`].
     #[must_use]
     pub fn new_session(&self) -> Session {
         Session::empty(&self.repository)
@@ -35,6 +62,22 @@ impl Replica {
 
     /// Reports how sessions begin and end, anywhere in the cluster: for an audit log, or to release
     /// what belongs to a session.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// let mut events = replica.events();
+    /// session.sign_in("ada")?;
+    /// session.save().await?;
+    ///
+    /// // A service reads them in a loop, in a task of its own.
+    /// let event = events.next().await.ok_or("the node has stopped")?;
+    /// assert_eq!(event.kind, replica::SessionEventKind::SignedIn);
+    /// println!("{}: {:?}", event.id(), event.kind);
+    /// # Ok(()) }
+    /// ```
     ///
     /// Each event is delivered once, on one of the nodes. So call this on every node, right after
     /// the start. While a node joins or leaves, and after it failed or was cut off, events may be
@@ -46,17 +89,6 @@ impl Replica {
     /// without a user if the reporting node never held the session. If some nodes run another
     /// program, let them listen to this namespace as well: they report what happens to the sessions
     /// that they hold.
-    ///
-    /// ```
-    /// # async fn audit(replica: replica::Replica) {
-    /// let mut events = replica.events();
-    /// tokio::spawn(async move {
-    ///     while let Some(event) = events.next().await {
-    ///         println!("{:?} {:?}", event.user, event.kind);
-    ///     }
-    /// });
-    /// # }
-    /// ```
     #[must_use]
     pub fn events(&self) -> SessionEvents {
         SessionEvents::new(&self.repository)
@@ -67,19 +99,21 @@ impl Replica {
     /// different programs in one cluster. A cookie of one gives no access to the other.
     ///
     /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
     /// use axum::{Router, routing::get};
-    /// use replica::{Replica, Session, SessionLayer};
+    /// use replica::{AuthUser, SessionLayer};
     ///
-    /// async fn user(session: Session) -> replica::Result<String> {
-    ///     Ok(session.require_user()?.as_str().to_owned())
-    /// }
+    /// let pages = Router::new().route("/", get(async |_: AuthUser| "welcome"));
+    /// let admin = pages.clone().layer(SessionLayer::new(&replica.namespace("admin")));
+    /// let app = pages.layer(SessionLayer::new(&replica)).nest("/admin", admin);
     ///
-    /// fn app(replica: &Replica) -> Router {
-    ///     let admin = Router::new().route("/", get(user));
-    ///     let admin = admin.layer(SessionLayer::new(&replica.namespace("admin")));
-    ///     let shop = Router::new().route("/", get(user)).layer(SessionLayer::new(replica));
-    ///     shop.nest("/admin", admin)
-    /// }
+    /// // In a test:
+    /// let mut customer = replica::testing::Browser::signed_in(&replica, "ada").await?;
+    /// assert_eq!(customer.get(&app, "/").await.status(), 200);
+    /// assert_eq!(customer.get(&app, "/admin").await.status(), 401);
+    /// # Ok(()) }
     /// ```
     ///
     /// The names of its cookies end with `.admin`. All applications share the configuration;

@@ -10,7 +10,27 @@ use crate::session::repository::Loaded;
 use crate::session::users::{EndedAll, SessionHandle, SessionSummary};
 
 impl Replica {
-    /// The live sessions of a user on all nodes, latest first, at most 1,000.
+    /// Lists the sessions of a user, for a page of signed-in devices.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// session.sign_in("ada")?;
+    /// session.set_label("Firefox on Linux")?;
+    /// session.save().await?;
+    ///
+    /// let devices = replica.sessions_of("ada").await?;
+    /// assert_eq!(devices[0].label.as_deref(), Some("Firefox on Linux"));
+    /// assert_eq!(Some(devices[0].handle), session.handle()); // "this device"
+    ///
+    /// assert!(replica.end_one("ada", devices[0].handle).await?);
+    /// assert!(replica.sessions_of("ada").await?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The list has the live sessions on all nodes, latest first, at most 1,000.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes, or
@@ -21,10 +41,23 @@ impl Replica {
         Ok(sessions.into_iter().map(SessionSummary::from).collect())
     }
 
-    /// Ends all sessions of a user, on all nodes. This includes sessions that no reachable node has
-    /// heard of yet: they end as soon as they appear. The user can sign in again at once, but not
-    /// in a request whose own session has ended with the others: use [`Session::sign_out_others`]
-    /// there.
+    /// Signs a user out on all devices, including those that "stay signed in". Call it when you
+    /// reset a password, or block or delete an account.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # replica::testing::Browser::signed_in(&replica, "ada").await?;
+    /// assert_eq!(replica.sessions_of("ada").await?.len(), 1);
+    /// replica.end_all("ada").await?;
+    /// assert!(replica.sessions_of("ada").await?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The sessions end on all nodes. Sessions that no reachable node has heard of yet end as soon
+    /// as they appear. The user can sign in again at once, but not in a request whose own session
+    /// has ended with the others: use [`Session::sign_out_others`] there.
     ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of). If the error is
@@ -39,6 +72,8 @@ impl Replica {
     }
 
     /// Ends one session of a user, on all nodes; false if the user has no such session.
+    ///
+    /// See the example of [`sessions_of`](Self::sessions_of).
     ///
     /// # Errors
     /// As for [`end_all`](Self::end_all).
@@ -61,9 +96,30 @@ impl Replica {
     }
 
     /// Opens another session of a user, for example to change a role in it at once. `None` if the
-    /// user has no such session. Call [`Session::save`] after the edits, which count as a use of
-    /// the session. It cannot be signed in or renewed, because its browser could not learn the new
-    /// id.
+    /// user has no such session.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const ROLE: replica::Register<String> = replica::Register::new("role");
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    ///
+    /// for device in replica.sessions_of("ada").await? {
+    ///     if let Some(session) = replica.open_one("ada", device.handle).await? {
+    ///         session.set(ROLE, "reader")?;
+    ///         session.save().await?;
+    ///     }
+    /// }
+    /// # session.save().await?;
+    /// # assert_eq!(session.get(ROLE)?.as_deref(), Some("reader"));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The edits count as a use of the session. It cannot be signed in or renewed, because its
+    /// browser could not learn the new id.
     ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of), and

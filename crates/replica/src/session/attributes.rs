@@ -21,6 +21,19 @@ impl Session {
 
     /// Returns the value of a register; `None` if it is not set.
     ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const THEME: replica::Register<String> = replica::Register::new("theme");
+    ///
+    /// assert_eq!(session.get(THEME)?, None);
+    /// session.set(THEME, "dark")?;
+    /// assert_eq!(session.get(THEME)?.as_deref(), Some("dark"));
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The attribute is of another kind, or its value cannot be decoded to the key's type.
     pub fn get<T, C: Codec<T>>(&self, key: Register<T, C>) -> Result<Option<T>> {
@@ -39,6 +52,8 @@ impl Session {
 
     /// Returns the value of a counter; 0 if it was never changed.
     ///
+    /// See the example of [`Counter`].
+    ///
     /// # Errors
     /// The attribute is of another kind.
     pub fn count(&self, counter: Counter) -> Result<i64> {
@@ -54,6 +69,8 @@ impl Session {
 
     /// Returns the elements of a set, sorted by their encoded bytes.
     ///
+    /// See the example of [`Set`].
+    ///
     /// # Errors
     /// The attribute is of another kind, or an element cannot be decoded to the key's type.
     pub fn items<T, C: Codec<T>>(&self, set: Set<T, C>) -> Result<Vec<T>> {
@@ -65,6 +82,8 @@ impl Session {
     }
 
     /// True if `item` is in the set.
+    ///
+    /// See the example of [`Set`].
     ///
     /// # Errors
     /// The attribute is of another kind, or the item cannot be encoded.
@@ -109,7 +128,10 @@ impl Session {
 
     // --- edits ---
 
-    /// Sets a register.
+    /// Stores a value in a register, and replaces the previous one. You can pass a `T`, a `&T`, or
+    /// a `&str` for a `String`.
+    ///
+    /// See the example of [`Register`].
     ///
     /// # Errors
     /// The attribute is of another kind, the session would be too large, the name is
@@ -121,8 +143,28 @@ impl Session {
         self.edit(Edit::SetRegister(name, value))
     }
 
-    /// Replaces the value of a register by the result of `change`. If another request writes the
-    /// register before the commit, the commit fails with
+    /// Replaces the value of a register by the result of `change`, unless a parallel request writes
+    /// the register first.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const STEP: replica::Register<u8> = replica::Register::new("step");
+    /// # session.set(STEP, 1)?;
+    /// # session.save().await?;
+    /// # let parallel = replica.open(session.id().unwrap(), None).await?;
+    ///
+    /// // Two requests have opened the same session.
+    /// session.update_if(STEP, |step| step.unwrap_or(0) + 1)?;
+    /// parallel.update_if(STEP, |step| step.unwrap_or(0) + 1)?;
+    /// session.save().await?;
+    /// assert!(parallel.save().await.is_err());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// After such a conflict, the commit fails with
     /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's
     /// edits take effect. [`update`](Self::update) tries again instead.
     ///
@@ -142,6 +184,19 @@ impl Session {
 
     /// Removes an attribute of any kind, with its content.
     ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const CART: replica::Set<u64> = replica::Set::new("cart");
+    ///
+    /// session.insert(CART, 4711)?;
+    /// session.remove(CART)?;
+    /// assert!(session.items(CART)?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The name is reserved, or the request has made too many edits.
     pub fn remove(&self, key: impl Key) -> Result<()> {
@@ -150,6 +205,19 @@ impl Session {
 
     /// Returns the value of a register and removes it, as for a message that is shown once. Without
     /// a value, nothing is written.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const MESSAGE: replica::Register<String> = replica::Register::new("message");
+    ///
+    /// session.set(MESSAGE, "Saved.")?; // before a redirect
+    /// assert_eq!(session.take(MESSAGE)?.as_deref(), Some("Saved.")); // on the next page
+    /// assert_eq!(session.take(MESSAGE)?, None);
+    /// # Ok(()) }
+    /// ```
     ///
     /// Parallel requests may each get the value. For a code that must count only once, use
     /// [`update_if`](Self::update_if).
@@ -167,6 +235,8 @@ impl Session {
     /// Adds to a counter (a negative amount subtracts). Returns the new value as this request sees
     /// it.
     ///
+    /// See the example of [`Counter`].
+    ///
     /// # Errors
     /// The attribute is of another kind, or the counter would overflow.
     pub fn add(&self, counter: Counter, amount: i64) -> Result<i64> {
@@ -177,6 +247,8 @@ impl Session {
 
     /// Resets a counter to 0. Concurrent additions may be lost.
     ///
+    /// See the example of [`Counter`].
+    ///
     /// # Errors
     /// The attribute is of another kind.
     pub fn reset(&self, counter: Counter) -> Result<()> {
@@ -184,6 +256,8 @@ impl Session {
     }
 
     /// Adds an element to a set.
+    ///
+    /// See the example of [`Set`].
     ///
     /// # Errors
     /// The attribute is of another kind, the session would be too large, or the item cannot be
@@ -197,6 +271,8 @@ impl Session {
     }
 
     /// Removes an element from a set. A concurrent addition of the same element wins.
+    ///
+    /// See the example of [`Set`].
     ///
     /// # Errors
     /// The attribute is of another kind, or the item cannot be encoded.
@@ -212,6 +288,8 @@ impl Session {
 
     /// Describes the client, for the list of the user's sessions: "Firefox on Linux". Only the
     /// first 160 characters are kept. A new session after a login keeps the label.
+    ///
+    /// See the example of [`Replica::sessions_of`](crate::Replica::sessions_of).
     ///
     /// # Errors
     /// As for [`set`](Self::set).

@@ -20,8 +20,22 @@ use crate::session::repository::{Loaded, worst_report};
 use crate::session::working_copy::{Action, Undo};
 
 impl Session {
-    /// Commits the edits made so far and loads the current state of the session. The layer commits
-    /// automatically at the end of a request.
+    /// Commits the edits made so far, and loads the current state of the session. Call it in
+    /// background jobs and streamed bodies. After a handler, the layer commits for you.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// const PROGRESS: replica::Register<u8> = replica::Register::new("progress");
+    ///
+    /// let session = replica.new_session();
+    /// session.set(PROGRESS, 50)?;
+    /// assert!(!session.exists());
+    /// session.save().await?;
+    /// assert!(session.exists());
+    /// # Ok(()) }
+    /// ```
     ///
     /// A commit that gives the client another id, such as a sign-in, completes even if the caller
     /// drops this future.
@@ -60,18 +74,31 @@ impl Session {
         self.repository().load(key, version_token).await
     }
 
-    /// Replaces the value of a register by the result of `change`, and saves it. If another request
-    /// writes the register meanwhile, calls `change` again with the new value, for about a second.
-    ///
-    /// The earlier edits of this request are [saved](Self::save) first.
+    /// Changes the value of a register without overwriting the change of a parallel request, and
+    /// saves it.
     ///
     /// ```
-    /// # async fn buy(session: &replica::Session) -> replica::Result<()> {
-    /// const CREDIT: replica::Register<u32> = replica::Register::new("credit");
-    /// session.update(CREDIT, |credit| credit.unwrap_or(100).saturating_sub(7)).await?;
-    /// # Ok(())
-    /// # }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const SEARCHES: replica::Register<Vec<String>> = replica::Register::new("searches");
+    ///
+    /// let add_search = |searches: Option<Vec<String>>| {
+    ///     let mut searches = searches.unwrap_or_default();
+    ///     searches.insert(0, "tea".to_owned());
+    ///     searches.truncate(10);
+    ///     searches
+    /// };
+    /// session.update(SEARCHES, add_search).await?;
+    /// assert_eq!(session.get(SEARCHES)?.unwrap_or_default(), ["tea"]);
+    /// # Ok(()) }
     /// ```
+    ///
+    /// If another request writes the register meanwhile, `change` is called again with the new
+    /// value, for about a second. The earlier edits of this request are [saved](Self::save) first.
+    ///
+    /// During a network partition, each side may accept its own update. Keep money in a database.
     ///
     /// # Errors
     /// As for [`update_if`](Self::update_if) and [`save`](Self::save), and [`CommitError::Gone`] if

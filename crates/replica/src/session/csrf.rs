@@ -13,10 +13,27 @@ use crate::session::{Session, form_key};
 const SEPARATOR: char = '.';
 
 impl Session {
-    /// Returns the CSRF token of this session. Put it into a hidden field `csrf` of each form, and
-    /// let scripts send it in the header `X-CSRF-Token`. [`Csrf`](crate::Csrf) checks it. Creates
-    /// the session if there is none; [`SameOriginLayer`](crate::SameOriginLayer) protects forms
-    /// without one.
+    /// Returns the token that protects the forms of this session against cross-site request forgery
+    /// (CSRF).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// let token = session.csrf_token();
+    /// let field = format!("<input type=hidden name=csrf value='{token}'>");
+    ///
+    /// // In the handler that receives the form:
+    /// session.check_csrf(&token)?;
+    /// assert!(matches!(session.check_csrf("forged"), Err(replica::Error::Csrf)));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Put it into a hidden field `csrf` of each form, and let scripts send it in the header
+    /// `X-CSRF-Token`. The extractor [`Csrf`](crate::Csrf) then checks it for you. This method
+    /// creates the session if there is none; [`SameOriginLayer`](crate::SameOriginLayer) protects
+    /// forms without one.
     ///
     /// For a signed-in user it stays valid after [`renew`](Self::renew), and when a
     /// [remembered](crate::SignIn::remember) visitor gets a new session. It becomes invalid at a
@@ -43,7 +60,10 @@ impl Session {
         }
     }
 
-    /// Checks a token that was submitted in another way than [`Csrf`](crate::Csrf) expects.
+    /// Checks a CSRF token that you have read from the request yourself, such as from a form with
+    /// files. For other requests, [`Csrf`](crate::Csrf) does that.
+    ///
+    /// See the example of [`csrf_token`](Self::csrf_token).
     ///
     /// # Errors
     /// [`Error::Csrf`], which is HTTP 403: the form does not belong to this session.

@@ -53,15 +53,26 @@ impl Session {
         }
     }
 
-    /// Waits for `work`, for example for updates in a long poll, unless the session ends first.
-    /// Without this, a request sent before a sign-out can be answered after it.
+    /// Waits for `work`, such as updates in a long poll, unless the session ends first. Without
+    /// this, a request sent before a sign-out can be answered after it.
     ///
     /// ```
-    /// # async fn news() -> String { String::new() }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # async fn next_message() -> String { std::future::pending().await }
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
     /// async fn poll(session: replica::Session) -> replica::Result<String> {
     ///     session.do_not_prolong();
-    ///     session.while_alive(news()).await
+    ///     session.while_alive(next_message()).await
     /// }
+    ///
+    /// let waiting = tokio::spawn(poll(session));
+    /// replica.end_all("ada").await?;
+    /// assert!(waiting.await?.is_err());
+    /// # Ok(()) }
     /// ```
     ///
     /// # Errors

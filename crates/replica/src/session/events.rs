@@ -50,6 +50,8 @@ pub enum SessionEventKind {
 
 impl SessionEvent {
     /// Identifies the event: it is the same if the event is reported again.
+    ///
+    /// See the example of [`Replica::events`](crate::Replica::events).
     #[must_use]
     pub fn id(&self) -> String {
         let kind = match self.kind {
@@ -116,6 +118,8 @@ impl SessionEvents {
     /// Waits for the next event; `None` once the node has stopped. If the application is more than
     /// [`EVENTS_WAITING_MAX`](crate::limits::EVENTS_WAITING_MAX) events behind, the oldest are
     /// dropped, which is logged.
+    ///
+    /// See the example of [`Replica::events`](crate::Replica::events).
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
             let received = self.reports.recv().await;

@@ -14,6 +14,36 @@ use thiserror::Error;
 
 /// Encodes values of a type to the bytes that are replicated, and decodes them.
 ///
+/// Implement it to store a value in another format than JSON:
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let replica = replica::Replica::local().await?;
+/// # let session = replica.new_session();
+/// use replica::{Codec, Register};
+///
+/// struct Utf8;
+///
+/// impl Codec<String> for Utf8 {
+///     type Error = std::string::FromUtf8Error;
+///
+///     fn encode(value: &String) -> Result<Vec<u8>, Self::Error> {
+///         Ok(value.as_bytes().to_vec())
+///     }
+///
+///     fn decode(bytes: &[u8]) -> Result<String, Self::Error> {
+///         String::from_utf8(bytes.to_vec())
+///     }
+/// }
+///
+/// const DRAFT: Register<String, Utf8> = Register::with_codec("draft");
+///
+/// session.set(DRAFT, "Dear Ada")?;
+/// assert_eq!(session.get(DRAFT)?.as_deref(), Some("Dear Ada"));
+/// # Ok(()) }
+/// ```
+///
 /// During an upgrade, nodes with the old and the new release of a program serve the same sessions.
 /// So a codec must read what the previous release wrote.
 pub trait Codec<T> {
@@ -49,7 +79,10 @@ pub trait Codec<T> {
     }
 }
 
-/// JSON: readable by other programs, and tolerates added and removed fields.
+/// The default [`Codec`]: stores a value as JSON, with serde.
+///
+/// Other programs can read it, and it tolerates added and removed fields. This is not axum's
+/// extractor of the same name.
 #[derive(Debug)]
 pub struct Json;
 
@@ -177,7 +210,17 @@ impl IntoValue<String> for &str {
     }
 }
 
-/// A key of any kind.
+/// A [`Register`], a [`Counter`] or a [`Set`]: [`Session::remove`](crate::Session::remove) takes
+/// any of them.
+///
+/// ```
+/// use replica::{Counter, Key};
+///
+/// assert_eq!(Counter::new("visits").into_name().as_str(), "visits");
+/// ```
+///
+/// You need this trait only to read the name of a key, or to write a function for all three kinds.
+/// Other types cannot implement it.
 pub trait Key: sealed::Sealed {
     /// The name of the attribute.
     fn into_name(self) -> AttributeName;
@@ -203,6 +246,8 @@ macro_rules! key {
         impl<T> $key<T> {
             /// A key with this name; values are stored as JSON.
             ///
+            /// See the example [above](#example).
+            ///
             /// # Panics
             /// The name is empty or longer than 128 bytes. In a constant this is a compile error.
             #[must_use]
@@ -221,6 +266,8 @@ macro_rules! key {
 
         impl<T, C> $key<T, C> {
             /// A key with this name; values are encoded by the codec `C`.
+            ///
+            /// See the example of [`Codec`].
             ///
             /// # Panics
             /// As for [`new`](Self::new).
@@ -251,32 +298,122 @@ macro_rules! key {
 }
 
 key! {
-    /// A single value; the last write wins.
+    /// Names one value in a session, such as a theme or an address, and gives it a type.
+    ///
+    /// # Example
+    ///
+    /// Declare the key as a constant, and pass it to the methods of [`Session`](crate::Session).
+    /// The value can have any type that serde can write and read.
     ///
     /// ```
-    /// const THEME: replica::Register<String> = replica::Register::new("theme");
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// use replica::Register;
+    /// use serde::{Deserialize, Serialize};
+    ///
+    /// #[derive(Default, Serialize, Deserialize)]
+    /// struct Address {
+    ///     city: String,
+    /// }
+    ///
+    /// const ADDRESS: Register<Address> = Register::new("address");
+    ///
+    /// session.set(ADDRESS, Address { city: "London".into() })?;
+    /// assert_eq!(session.get(ADDRESS)?.unwrap_or_default().city, "London");
+    ///
+    /// session.remove(ADDRESS)?;
+    /// assert!(session.get(ADDRESS)?.is_none());
+    /// # Ok(()) }
     /// ```
+    ///
+    /// # Parallel requests
+    ///
+    /// The last write wins. So if two requests each `get` the value, change it and `set` it, one
+    /// change is lost. To keep both, use [`Session::update`](crate::Session::update), a [`Counter`]
+    /// or a [`Set`]. Writes to different keys never overwrite each other.
+    ///
+    /// # Changing the type
+    ///
+    /// Values are stored as JSON, unless you choose another [`Codec`], and they outlive a deploy.
+    /// Give a new field `#[serde(default)]`, and give a new type a new name.
     Register<T, C>
 }
 
 key! {
-    /// A set; an addition wins over a concurrent removal.
+    /// Names a collection of distinct values in a session, such as the articles in a cart.
+    ///
+    /// # Example
+    ///
+    /// Declare the key as a constant, and pass it to the methods of [`Session`](crate::Session):
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// use replica::Set;
+    ///
+    /// const CART: Set<u64> = Set::new("cart");
+    ///
+    /// session.insert(CART, 17)?;
+    /// session.insert(CART, 42)?;
+    /// session.insert(CART, 42)?; // is there already
+    /// assert_eq!(session.items(CART)?, [17, 42]);
+    ///
+    /// session.withdraw(CART, 17)?; // takes one element out
+    /// assert!(!session.contains(CART, 17)?);
+    ///
+    /// session.remove(CART)?; // empties the set
+    /// assert!(session.items(CART)?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// For a cart with quantities, add [a counter for each article](Counter::named).
+    ///
+    /// # Parallel requests
+    ///
+    /// The insertions of all requests are kept. If one request inserts an element while another
+    /// withdraws it, the element stays.
+    ///
+    /// # Order and equality
+    ///
+    /// Elements are sorted by their encoded bytes, so in JSON 10 comes before 9.
     ///
     /// Two elements are equal if the codec encodes them equally, after decoding what is stored. In
     /// JSON the order of a map does not matter, but that of a list does: inside of an element, use
     /// a `BTreeSet` and not a `HashSet`.
-    ///
-    /// ```
-    /// const CART: replica::Set<u64> = replica::Set::new("cart");
-    /// ```
     Set<T, C>
 }
 
-/// A number; concurrent additions are summed.
+/// Names a number in a session to which requests add, such as a count of visits.
+///
+/// # Example
+///
+/// Declare the key as a constant, and pass it to the methods of [`Session`](crate::Session):
 ///
 /// ```
-/// const VISITS: replica::Counter = replica::Counter::new("visits");
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let replica = replica::Replica::local().await?;
+/// # let session = replica.new_session();
+/// use replica::Counter;
+///
+/// const VISITS: Counter = Counter::new("visits");
+///
+/// assert_eq!(session.add(VISITS, 3)?, 3); // a counter starts at 0
+/// assert_eq!(session.add(VISITS, -1)?, 2);
+///
+/// session.reset(VISITS)?;
+/// assert_eq!(session.count(VISITS)?, 0);
+/// # Ok(()) }
 /// ```
+///
+/// # Parallel requests
+///
+/// The additions of all requests are summed, on whichever nodes they run. But parallel requests can
+/// get the same number from `add`, so a counter gives no unique ids and enforces no exact limit.
 #[derive(Clone, Debug)]
 pub struct Counter {
     name: AttributeName,
@@ -284,6 +421,8 @@ pub struct Counter {
 
 impl Counter {
     /// A counter with this name.
+    ///
+    /// See the example of [`Counter`].
     ///
     /// # Panics
     /// The name is empty or longer than 128 bytes. In a constant this is a compile error.
@@ -293,6 +432,20 @@ impl Counter {
     }
 
     /// A counter whose name is only known at run time.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// let article = 4711;
+    /// let quantity = replica::Counter::named(format!("quantity.{article}"))?;
+    /// session.add(quantity.clone(), 2)?;
+    /// assert_eq!(session.count(quantity)?, 2);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Each name counts towards `session.attributes_max`, even after you remove the counter.
     ///
     /// # Errors
     /// The name is empty or longer than 128 bytes.

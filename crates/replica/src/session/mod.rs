@@ -55,13 +55,68 @@ pub(crate) use crate::session::time::system_time;
 use crate::session::users::SessionHandle;
 use crate::session::working_copy::WorkingCopy;
 
-/// The session of one visitor, during one request.
+/// Reads and edits the session of a visitor. Take it as an argument of your handler.
 ///
-/// Each request works on its own copy. Reads see the session as it was opened, plus the edits of
-/// this request. All edits are committed together: by the layer after the handler, or by
-/// [`save`](Self::save). Clones share the same copy. Only `save` waits for other nodes.
+/// # Example
 ///
-/// The first edit creates the session.
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use axum::{Router, routing::get};
+/// use replica::{Register, Replica, Session, SessionLayer};
+///
+/// const THEME: Register<String> = Register::new("theme");
+///
+/// async fn show(session: Session) -> replica::Result<String> {
+///     Ok(session.get(THEME)?.unwrap_or_else(|| "light".into()))
+/// }
+///
+/// async fn choose(session: Session, theme: String) -> replica::Result<()> {
+///     session.set(THEME, theme)
+/// }
+///
+/// let replica = Replica::local().await?;
+/// let app = Router::new()
+///     .route("/theme", get(show).post(choose))
+///     .layer(SessionLayer::new(&replica));
+///
+/// // In a test:
+/// let mut browser = replica::testing::Browser::default();
+/// assert_eq!(browser.get(&app, "/theme").await.body(), "light");
+/// browser.post(&app, "/theme", "dark").await;
+/// assert_eq!(browser.get(&app, "/theme").await.body(), "dark");
+/// # Ok(()) }
+/// ```
+///
+/// # Methods by task
+///
+/// A session holds a user, and named values that are called *attributes*.
+///
+/// | to | call |
+/// |---|---|
+/// | keep one value in a [`Register`](crate::Register) | [`get`](Self::get), [`set`](Self::set), [`take`](Self::take), [`update`](Self::update) |
+/// | count with a [`Counter`](crate::Counter) | [`count`](Self::count), [`add`](Self::add), [`reset`](Self::reset) |
+/// | collect values in a [`Set`](crate::Set) | [`items`](Self::items), [`contains`](Self::contains), [`insert`](Self::insert), [`withdraw`](Self::withdraw) |
+/// | delete any attribute | [`remove`](Self::remove) |
+/// | sign in and out | [`sign_in`](Self::sign_in), [`sign_in_with`](Self::sign_in_with), [`sign_out`](Self::sign_out), [`sign_out_others`](Self::sign_out_others) |
+/// | see who is signed in | [`user`](Self::user), [`require_user`](Self::require_user) |
+/// | store or drop the edits now | [`save`](Self::save), [`discard`](Self::discard) |
+///
+/// # When edits are stored
+///
+/// Each request works on its own copy, so reads and edits need no `await`. Reads see the session as
+/// it was opened, plus the edits of this request. Clones share the same copy.
+///
+/// After the handler, `SessionLayer` *commits* the edits: it stores them all at once, unless the
+/// request has failed. So a handler need not call [`save`](Self::save). Code outside of a request
+/// must call it, as some of the examples below do.
+///
+/// The first edit creates the session and its cookies. A visitor who only reads uses no memory.
+///
+/// # When nodes are down
+///
+/// If no reachable node has the visitor's session, the response is 503 and the handler does not
+/// run. Login and logout handlers take `LoginSession` instead, which works even then.
 #[derive(Clone)]
 pub struct Session(Arc<Inner>);
 
@@ -93,12 +148,45 @@ impl Session {
     // --- user ---
 
     /// The signed-in user; `None` for an anonymous session.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// fn greeting(session: &replica::Session) -> String {
+    ///     match session.user() {
+    ///         Some(user) => format!("Hello, {}.", user.as_str()),
+    ///         None => "Hello, guest.".to_owned(),
+    ///     }
+    /// }
+    ///
+    /// assert_eq!(greeting(&session), "Hello, guest.");
+    /// session.sign_in("ada")?;
+    /// assert_eq!(greeting(&session), "Hello, ada.");
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn user(&self) -> Option<UserName> {
         self.working().user().cloned().map(without_namespace)
     }
 
-    /// The signed-in user.
+    /// Returns the signed-in user, for a handler that refuses anonymous visitors.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// assert!(matches!(session.require_user(), Err(replica::Error::NotSignedIn)));
+    ///
+    /// session.sign_in("ada")?;
+    /// assert_eq!(session.require_user()?.as_str(), "ada");
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The name is the one that you gave to [`sign_in`](Self::sign_in). This method does not check
+    /// that the account still exists in your database.
     ///
     /// # Errors
     /// [`Error::NotSignedIn`], which is HTTP 401.
@@ -107,6 +195,8 @@ impl Session {
     }
 
     /// True if a user is signed in.
+    ///
+    /// See the example of [`sign_out`](Self::sign_out).
     #[must_use]
     pub fn is_signed_in(&self) -> bool {
         self.user().is_some()
@@ -119,16 +209,54 @@ impl Session {
 
     // --- commits ---
 
-    /// This request does not keep the session alive. For pages that poll for updates:
-    /// otherwise an open page would keep its visitor signed in forever. Edits count as a use
-    /// anyway. Call this before the handler waits for anything: after a second the request has
-    /// counted.
+    /// Keeps this request from resetting the idle timeout. Call it in routes that a page polls, or
+    /// an open tab would keep its visitor signed in.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use std::time::Duration;
+    /// # use axum::{Router, routing::get};
+    /// # use replica::{Session, SessionLayer, testing::Browser};
+    /// async fn inbox(session: Session) -> replica::Result<String> {
+    ///     session.do_not_prolong();
+    ///     Ok(format!("No mail for {}.", session.require_user()?.as_str()))
+    /// }
+    ///
+    /// // In a test, with the default idle timeout of 30 minutes:
+    /// # let app = Router::new().route("/inbox", get(inbox)).layer(SessionLayer::new(&replica));
+    /// let mut ada = Browser::signed_in(&replica, "ada").await?;
+    /// for status in [200, 401] {
+    ///     replica.advance_clock(Duration::from_secs(20 * 60));
+    ///     assert_eq!(ada.get(&app, "/inbox").await.status(), status);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Edits count as a use anyway. Call this before the handler waits for anything: after a second
+    /// the request has counted.
     pub fn do_not_prolong(&self) {
         self.working().options.prolongs = false;
     }
 
     /// Discards all uncommitted changes of this request, including a sign-in or sign-out. Reads
     /// then see the session as it was before.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const STEP: replica::Register<u8> = replica::Register::new("step");
+    ///
+    /// session.set(STEP, 1)?;
+    /// session.save().await?;
+    /// session.set(STEP, 2)?;
+    /// session.discard();
+    /// assert_eq!(session.get(STEP)?, Some(1));
+    /// # Ok(()) }
+    /// ```
     pub fn discard(&self) {
         self.working().discard();
     }
@@ -136,6 +264,17 @@ impl Session {
     /// Discards what a response with status 500 would discard: all uncommitted changes except
     /// [`sign_out`](Self::sign_out) and [`sign_out_others`](Self::sign_out_others). Call it where a
     /// failure has another status, as in GraphQL.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// session.sign_in("ada")?;
+    /// session.discard_except_sign_out(); // a later step of the request has failed
+    /// assert!(!session.is_signed_in());
+    /// # Ok(()) }
+    /// ```
     pub fn discard_except_sign_out(&self) {
         self.working().limit_to(plan::Scope::Endings);
     }
@@ -143,6 +282,23 @@ impl Session {
     /// Sets how many nodes must acknowledge the later commits of this request, instead of
     /// `replication.ack`. With [`Ack::All`], every node serves the new data from then on, even to
     /// clients without a [token](Self::token).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use replica::{Ack, Register};
+    ///
+    /// const ORDER: Register<u64> = Register::new("order");
+    ///
+    /// let nodes = replica::testing::cluster::<3>().await?;
+    /// let session = nodes[0].new_session();
+    /// session.set_ack_level(Ack::All);
+    /// session.set(ORDER, 17)?;
+    /// let report = session.save().await?;
+    /// assert_eq!(report.asked, 2); // both other nodes
+    /// println!("{} of them have confirmed the order in time", report.got);
+    /// # Ok(()) }
+    /// ```
     ///
     /// With `replication.ack_required`, a commit fails only if it misses both this level and the
     /// configured one. [`save`](Self::save) reports whether it has reached a higher level.
@@ -204,12 +360,16 @@ impl Session {
     /// The secret session id, for programs without the web layer; `None` if the session does not
     /// [exist](Self::exists). After a sign-in or a renewal, [`save`](Self::save) first: until then
     /// this is the id that ends.
+    ///
+    /// See the example of [`Replica::open`](crate::Replica::open).
     #[must_use]
     pub fn id(&self) -> Option<SessionId> {
         self.working().found.id().cloned()
     }
 
     /// Names this session in lists; `None` if it does not [exist](Self::exists).
+    ///
+    /// See the example of [`Replica::sessions_of`](crate::Replica::sessions_of).
     ///
     /// After [`sign_in`](Self::sign_in), [`renew`](Self::renew) or a new timeout, this names the
     /// session that the next commit creates. If that commit fails, no session gets this handle.
@@ -229,6 +389,8 @@ impl Session {
 
     /// The signed version token. The client must send it with its next request to read its own
     /// writes.
+    ///
+    /// See the example of [`Replica::open`](crate::Replica::open).
     #[must_use]
     pub fn token(&self) -> Option<String> {
         let working = self.working();

@@ -46,12 +46,16 @@ pub struct RefreshToken {
 
 impl RefreshToken {
     /// The text for the client: letters, digits and `-_.`, at most 1.6 kB and usually 150 bytes.
+    ///
+    /// See the example of [`Replica::refresh`](crate::Replica::refresh).
     #[must_use]
     pub fn secret(&self) -> String {
         format!("{}.{}.{}", self.handle(), URL_SAFE_NO_PAD.encode(self.secret), self.version_token)
     }
 
     /// Names the token in the list of the user's sessions.
+    ///
+    /// See the example of [`Replica::refresh`](crate::Replica::refresh).
     #[must_use]
     pub const fn handle(&self) -> SessionHandle {
         SessionHandle(self.key)

@@ -15,17 +15,50 @@ use crate::session::time::{Lifetime, TimeLimit};
 /// Set in sessions whose cookies outlive the browser.
 const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
 
-/// Options for [`Session::sign_in_with`](crate::Session::sign_in_with).
+/// Chooses how long a login lasts. Pass it to [`Session::sign_in_with`].
+///
+/// # Example
+///
+/// A login with a "stay signed in" checkbox:
 ///
 /// ```
-/// # use std::time::Duration;
-/// # fn login(session: &replica::Session) -> replica::Result<()> {
-/// use replica::SignIn;
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let replica = replica::Replica::local().await?;
+/// use std::time::Duration;
 ///
-/// let week = Duration::from_secs(7 * 24 * 3600);
-/// session.sign_in_with("ada", SignIn::new().persistent().idle_timeout(week).absolute_timeout(week))
-/// # }
+/// use replica::{Session, SignIn};
+///
+/// const DAY: Duration = Duration::from_secs(24 * 3600);
+///
+/// /// Call this after you have checked the password.
+/// fn finish_login(session: &Session, user: &str, stay: bool) -> replica::Result<()> {
+///     let mut options = SignIn::new().idle_timeout(Duration::from_secs(15 * 60));
+///     if stay {
+///         options = options.remember_rolling(14 * DAY);
+///     }
+///     session.sign_in_with(user, options)
+/// }
+/// # use axum::routing::{get, post};
+/// # let login = async |session, user: String| finish_login(&session, &user, user == "ada");
+/// # let app = axum::Router::new()
+/// #     .route("/login", post(login))
+/// #     .route("/account", get(async |_: replica::AuthUser| ()))
+/// #     .layer(replica::SessionLayer::new(&replica));
+/// # let mut ada = replica::testing::Browser::default();
+/// # let mut bob = replica::testing::Browser::default();
+/// # ada.post(&app, "/login", "ada").await;
+/// # bob.post(&app, "/login", "bob").await;
+///
+/// // In a test, where Ada has ticked the box and Bob has not:
+/// replica.advance_clock(7 * DAY);
+/// assert_eq!(ada.get(&app, "/account").await.status(), 200);
+/// assert_eq!(bob.get(&app, "/account").await.status(), 401);
+/// # Ok(()) }
 /// ```
+///
+/// Ada is still signed in, but in a new session without the old attributes, such as a cart. To keep
+/// those too, let the session itself last longer: see [`persistent`](Self::persistent).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct SignIn {
@@ -38,12 +71,16 @@ pub struct SignIn {
 
 impl SignIn {
     /// The configured timeouts, and cookies that last until the browser is closed.
+    ///
+    /// See the example of [`SignIn`].
     pub const fn new() -> Self {
         Self { attributes: None, idle: None, absolute: None, is_persistent: false, remember: None }
     }
 
     /// Whether the new session keeps the attributes. By default it does, unless another user was
     /// signed in.
+    ///
+    /// See the example of [`Session::sign_in_with`].
     pub const fn attributes(mut self, attributes: Attributes) -> Self {
         self.attributes = Some(attributes);
         self
@@ -51,6 +88,21 @@ impl SignIn {
 
     /// Cookies that outlive the browser. They last as long as the session can. For "stay signed
     /// in", use [`remember`](Self::remember).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # use std::time::{Duration, SystemTime};
+    /// # use replica::SignIn;
+    /// let week = Duration::from_secs(7 * 24 * 3600);
+    /// let options = SignIn::new().persistent().idle_timeout(week).absolute_timeout(week);
+    /// session.sign_in_with("ada", options)?;
+    /// session.save().await?;
+    /// assert!(session.expires() > Some(SystemTime::now() + week / 2));
+    /// # Ok(()) }
+    /// ```
     pub const fn persistent(mut self) -> Self {
         self.is_persistent = true;
         self
@@ -61,6 +113,8 @@ impl SignIn {
     /// browser gets a cookie with a [refresh token](crate::Replica::refresh). A sign-out ends it,
     /// on this device or on another one.
     ///
+    /// See the example of [`SignIn`].
+    ///
     /// The new session starts without the attributes of the old one. Ask for the password again
     /// before a sensitive action.
     pub fn remember(mut self, time: Duration) -> Self {
@@ -70,6 +124,8 @@ impl SignIn {
 
     /// Like [`remember`](Self::remember), but each use of the session starts the time again. The
     /// visitor stays signed in until they stay away for longer than `pause`, at most 30 days.
+    ///
+    /// See the example of [`SignIn`].
     pub fn remember_rolling(mut self, pause: Duration) -> Self {
         self.remember = Some(Validity::Rolling(pause));
         self
@@ -77,12 +133,16 @@ impl SignIn {
 
     /// The session ends if it is not used for this time, at most 30 days. It still ends at its
     /// [absolute timeout](Self::absolute_timeout); a warning says so if that is shorter.
+    ///
+    /// See the example of [`SignIn`].
     pub fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.idle = Some(timeout);
         self
     }
 
     /// The session ends at this age, at most 30 days.
+    ///
+    /// See the example of [`persistent`](Self::persistent).
     pub fn absolute_timeout(mut self, timeout: Duration) -> Self {
         self.absolute = Some(timeout);
         self
@@ -90,8 +150,29 @@ impl SignIn {
 }
 
 impl Session {
-    /// Signs the visitor in. A new session with a fresh id replaces this one, and the old id is
-    /// refused from then on (promise P5). The absolute timeout starts again.
+    /// Signs the visitor in. Call it after you have checked the password, with a name that never
+    /// changes, such as the user's key in your database.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// const CART: replica::Set<u64> = replica::Set::new("cart");
+    ///
+    /// session.insert(CART, 4711)?; // as a guest
+    /// # session.save().await?;
+    /// session.sign_in("ada")?;
+    /// # session.save().await?;
+    /// assert_eq!(session.require_user()?.as_str(), "ada");
+    /// assert_eq!(session.items(CART)?, [4711]);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// A login handler gets its session from the extractor `LoginSession`.
+    ///
+    /// A new session with a fresh id replaces this one, and the old id is refused from then on.
+    /// That prevents session fixation. The absolute timeout starts again.
     ///
     /// The new session keeps the attributes if the visitor was anonymous or the same user. If
     /// another user was signed in, it starts empty, without the earlier edits of this request. Use
@@ -109,9 +190,25 @@ impl Session {
         self.sign_in_with(user, SignIn::new())
     }
 
-    /// Like [`sign_in`](Self::sign_in), with [`SignIn`] options: other timeouts, cookies that
-    /// outlive the browser, and whether the new session keeps the attributes. To change the
-    /// timeouts later, use [`set_idle_timeout`](Self::set_idle_timeout) and
+    /// Like [`sign_in`](Self::sign_in), with options: "stay signed in", other timeouts, and whether
+    /// the new session keeps the attributes. [`SignIn`] has them all.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// use replica::{Attributes, Set, SignIn};
+    ///
+    /// const CART: Set<u64> = Set::new("cart");
+    ///
+    /// session.insert(CART, 4711)?;
+    /// session.sign_in_with("ada", SignIn::new().attributes(Attributes::Clear))?;
+    /// assert!(session.items(CART)?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// To change the timeouts later, use [`set_idle_timeout`](Self::set_idle_timeout) and
     /// [`set_absolute_timeout`](Self::set_absolute_timeout).
     ///
     /// # Errors
@@ -147,22 +244,72 @@ impl Session {
     }
 
     /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
-    /// after a privilege change. As with [`sign_in`](Self::sign_in), a session that ends elsewhere
-    /// before the commit stays ended.
+    /// after a privilege change.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    /// let old_id = session.id();
+    /// session.renew();
+    /// session.save().await?; // in a handler, the layer does this
+    /// assert_ne!(session.id(), old_id);
+    /// assert!(session.is_signed_in());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// As with [`sign_in`](Self::sign_in), a session that ends elsewhere before the commit stays
+    /// ended.
     pub fn renew(&self) {
         self.working().renew();
     }
 
-    /// Ends all other sessions of the user, including sessions that this node does not know yet.
-    /// This one gets a fresh id, as with [`renew`](Self::renew). Call it after a password change.
-    /// It does nothing unless a user is signed in.
+    /// Signs the user out on all other devices. Call it after a password change.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    /// # replica::testing::Browser::signed_in(&replica, "ada").await?;
+    /// assert_eq!(replica.sessions_of("ada").await?.len(), 2);
+    /// session.sign_out_others();
+    /// session.save().await?; // in a handler, the layer does this
+    /// assert_eq!(replica.sessions_of("ada").await?.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// It also ends sessions that this node does not know yet. This session gets a fresh id, as
+    /// with [`renew`](Self::renew). It does nothing unless a user is signed in.
     pub fn sign_out_others(&self) {
         self.working().sign_out_others();
         self.sign_out_if_answered();
     }
 
-    /// Signs the visitor out. The session and its content are deleted on all nodes and never come
-    /// back (promise P3). The browser's cookies are cleared, even if no node knows the session.
+    /// Signs the visitor out, and deletes the session with all its attributes.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    /// assert!(session.is_signed_in());
+    /// session.sign_out();
+    /// assert!(!session.is_signed_in());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// A logout handler gets its session from the extractor `LoginSession`.
+    ///
+    /// The session ends on all nodes, and a slower request cannot bring it back. The browser's
+    /// cookies are cleared, even if no node knows the session.
     ///
     /// It holds whatever the status of the response, after a panic, and in a streamed body. Later
     /// edits, such as a message for the next page, go to a new anonymous session.
@@ -196,6 +343,21 @@ impl Session {
 
     /// From now on the session ends if it is not used for this time, at most 30 days.
     ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # use std::time::{Duration, SystemTime};
+    /// # session.sign_in("ada")?;
+    /// # session.save().await?;
+    /// let minute = Duration::from_secs(60);
+    /// session.set_idle_timeout(5 * minute);
+    /// session.set_absolute_timeout(60 * minute);
+    /// assert!(session.expires().is_some_and(|end| end < SystemTime::now() + 6 * minute));
+    /// # Ok(()) }
+    /// ```
+    ///
     /// The timeouts of a session never change, because its end is remembered only until its
     /// deadline. So the session gets a fresh id, and keeps its user and attributes. Unlike after
     /// [`renew`](Self::renew), a response with a status such as 401 still commits the edits.
@@ -207,6 +369,8 @@ impl Session {
 
     /// The session ends after this time from now, at most 30 days. Like
     /// [`set_idle_timeout`](Self::set_idle_timeout), this gives the session a fresh id.
+    ///
+    /// See the example of [`set_idle_timeout`](Self::set_idle_timeout).
     pub fn set_absolute_timeout(&self, timeout: Duration) {
         self.working().next_lifetime().absolute_ms = Some(self.timeout_ms(timeout));
     }

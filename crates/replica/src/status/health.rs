@@ -106,6 +106,8 @@ impl fmt::Display for Health {
 
 impl Replica {
     /// Whether this node can serve every session.
+    ///
+    /// See the example of [`start`](Self::start).
     #[must_use]
     pub fn health(&self) -> Health {
         self.health_with(&find_risks(&self.shared.facts()))

@@ -27,6 +27,10 @@ const UNAUTHENTICATED: i32 = 16;
 impl Error {
     /// The gRPC status code of this error. With tonic, return
     /// `Status::new(error.grpc_code().into(), error.to_string())`.
+    ///
+    /// ```
+    /// assert_eq!(replica::Error::NotSignedIn.grpc_code(), 16); // UNAUTHENTICATED
+    /// ```
     #[must_use]
     pub fn grpc_code(&self) -> i32 {
         match self.status() {

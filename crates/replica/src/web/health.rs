@@ -19,6 +19,9 @@ impl Replica {
     /// Serves `/health`: 200 with `ok` or `ok, but …` while this node serves every session,
     /// otherwise 503 with the reason. Merge these routes after adding the layer, because they need
     /// no session.
+    ///
+    /// See the example of [`stop_after`](Self::stop_after). [`serve`](Self::serve) adds these
+    /// routes for you.
     pub fn health_routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         self.health_routes_at(HEALTH)
     }

@@ -17,12 +17,47 @@ use crate::config::CookieSection;
 use crate::error::Error;
 use crate::replica::Replica;
 
-/// Adds sessions to a router, or to any other tower service for HTTP requests. The other services
-/// get the session from [`Session::from_extensions`](crate::Session::from_extensions).
+/// Gives the handlers of a router their sessions: it reads the cookies, stores the edits, and sets
+/// the new cookies.
 ///
-/// After the handler, all edits of the request are committed together. The response waits for the
-/// configured acknowledgements. An error replaces the response; [`on_error`](Self::on_error)
-/// renders it.
+/// # Example
+///
+/// Add it after the routes and the middleware that use a [`Session`](crate::Session):
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use axum::{Router, routing::get};
+/// use replica::{Counter, Replica, SameOriginLayer, Session, SessionLayer};
+///
+/// const VISITS: Counter = Counter::new("visits");
+///
+/// async fn visit(session: Session) -> replica::Result<String> {
+///     Ok(format!("Visit {}", session.add(VISITS, 1)?))
+/// }
+///
+/// let replica = Replica::local().await?;
+/// let app = Router::new()
+///     .route("/", get(visit))
+///     .layer(SameOriginLayer::new()) // refuses the forms of other sites
+///     .layer(SessionLayer::new(&replica));
+///
+/// // In a test:
+/// let mut browser = replica::testing::Browser::default();
+/// assert_eq!(browser.get(&app, "/").await.body(), "Visit 1");
+/// assert_eq!(browser.get(&app, "/").await.body(), "Visit 2");
+/// # Ok(()) }
+/// ```
+///
+/// Timeouts and the names of the cookies are [settings](crate::config) of the node. The layer also
+/// wraps any other tower service for HTTP requests, which then calls
+/// [`Session::from_extensions`](crate::Session::from_extensions).
+///
+/// # What is stored
+///
+/// After the handler, the layer *commits* the edits of the request: it stores them all at once. The
+/// response waits until as many nodes have them as `replication.ack` asks for. If the commit fails,
+/// an error replaces the response; [`on_error`](Self::on_error) renders it.
 ///
 /// The status of the response decides what is committed:
 ///
@@ -32,29 +67,41 @@ use crate::replica::Replica;
 /// | another 4xx, after `sign_in`, `renew` or `sign_out_others` | only a sign-out |
 /// | any other | everything |
 ///
-/// A failed gRPC call counts like the HTTP status of its code.
+/// - A failed gRPC call counts like the HTTP status of its code.
+/// - A panic or an error that reaches this layer counts like a 5xx. So does a client that
+///   disconnects.
+/// - [`sign_out`](crate::Session::sign_out) and
+///   [`sign_out_others`](crate::Session::sign_out_others) hold in all these cases.
+/// - Edits that [`Session::save`](crate::Session::save) has committed stay too, but their cookies
+///   need a response. So put the middleware that turns panics and errors into responses inside of
+///   this layer.
 ///
-/// So if an inner layer answers for a handler, after a timeout or a panic, none of its edits take
-/// effect. The same holds if a panic or an error reaches this layer, or the client disconnects.
-/// But a failure never discards what ends access: [`sign_out`](crate::Session::sign_out) and
-/// [`sign_out_others`](crate::Session::sign_out_others) hold in all these cases.
-/// Edits that [`Session::save`](crate::Session::save) has committed stay in any case. Every
-/// response carries their cookies, but a panic or an error has no response: inside of this layer,
-/// turn both into one.
+/// # Requests during a login
 ///
-/// For a minute after a sign-in or a renewal, edits with the old id are not stored, because a new
-/// session would replace the new cookies. They get 410, unless the request accepts `text/html`, makes
-/// or checks a CSRF token, or is refused anyway: a login page works although its response was lost.
+/// A sign-in or a renewal changes the id, and another tab may still send the old one. For a minute,
+/// the layer drops the edits of such a request, because a new session would replace the new
+/// cookies.
 ///
-/// If the handler asked for the session, or a streamed body still can, the response has
-/// `Vary: Cookie`. Unless the handler set its own, `Cache-Control` is `no-store` for a signed-in
-/// user and `private` for others. A response that sets cookies always has `no-store`. For a browser
-/// with a session, that is also the default of all other HTML pages: a script may fill them with
-/// user data. A sign-out sends `Clear-Site-Data: "prefetchCache", "prerenderCache"`, unless the
-/// handler set that header.
+/// The request gets 410, unless it accepts `text/html`, makes or checks a CSRF token, or is refused
+/// anyway. So a visitor can use the login page again if the response to a login was lost.
 ///
-/// Nested layers for the same sessions act as one, with the innermost `on_error`. A failure that any
-/// of them sees counts.
+/// # Caches
+///
+/// The layer keeps the pages of a session out of caches:
+///
+/// - If the handler asked for the session, or a streamed body still can, the response has
+///   `Vary: Cookie`. Unless the handler set its own, `Cache-Control` is `no-store` for a signed-in
+///   user and `private` for others.
+/// - A response that sets cookies always has `no-store`.
+/// - For a browser with a session, `no-store` is also the default of all other HTML pages, because
+///   a script may fill them with user data.
+/// - A sign-out sends `Clear-Site-Data: "prefetchCache", "prerenderCache"`, unless the handler set
+///   that header.
+///
+/// # Nested layers
+///
+/// Nested layers for the same sessions act as one, with the innermost `on_error`. A failure that
+/// any of them sees counts.
 #[derive(Clone, Debug)]
 pub struct SessionLayer {
     settings: Arc<Settings>,
@@ -87,6 +134,8 @@ impl fmt::Debug for Settings {
 
 impl SessionLayer {
     /// Creates a layer for the sessions of this replica.
+    ///
+    /// See the example of [`SessionLayer`].
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
         let settings = Settings {
@@ -103,28 +152,41 @@ impl SessionLayer {
         Self { settings: Arc::new(settings) }
     }
 
-    /// Renders the errors of this crate: commit errors, and errors that extractors and handlers
-    /// return.
-    ///
-    /// `render` gets the error, the [request](FailedRequest), and the default response, with the
-    /// status, the message, and `Retry-After` if another attempt may succeed. Unless the new
-    /// response has its own `Retry-After` and `Cache-Control`, it keeps the default headers. Its
-    /// status does not change what is committed.
+    /// Shows your own pages for the errors of this crate, or redirects to your login page.
     ///
     /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use axum::{Router, body::Body, http::Request, routing::get};
     /// use axum::response::{Html, IntoResponse, Redirect};
-    /// use replica::{Error, Replica, SessionLayer};
+    /// use replica::{AuthUser, Error, SessionLayer};
     ///
-    /// fn layer(replica: &Replica) -> SessionLayer {
-    ///     SessionLayer::new(replica).on_error(|error, request, response| match error {
-    ///         _ if !request.accepts("text/html") => response, // for scripts
-    ///         Error::NotSignedIn => {
-    ///             Redirect::to(&format!("/login?next={}", request.encoded_page())).into_response()
-    ///         }
-    ///         _ => (response.status(), Html("<h1>Please try again</h1>")).into_response(),
-    ///     })
-    /// }
+    /// let layer = SessionLayer::new(&replica).on_error(|error, request, response| match error {
+    ///     _ if !request.accepts("text/html") => response, // scripts keep the default
+    ///     Error::NotSignedIn => {
+    ///         Redirect::to(&format!("/login?next={}", request.encoded_page())).into_response()
+    ///     }
+    ///     _ => (response.status(), Html("<h1>Please try again</h1>")).into_response(),
+    /// });
+    /// let app = Router::new().route("/orders", get(async |_: AuthUser| "none")).layer(layer);
+    ///
+    /// // In a test:
+    /// let mut browser = replica::testing::Browser::default();
+    /// let page = Request::get("/orders").header("accept", "text/html").body(Body::empty())?;
+    /// assert_eq!(browser.send(&app, page).await.headers()["location"], "/login?next=/orders");
+    /// assert_eq!(browser.get(&app, "/orders").await.status(), 401); // has no `Accept`
+    /// # Ok(()) }
     /// ```
+    ///
+    /// Anybody can make a link with another `next`, so your login page must redirect only to paths
+    /// of your own site.
+    ///
+    /// `render` is called for each [`Error`] of a commit, an extractor or a handler. It gets the
+    /// error, the [request](FailedRequest), and the default response, with the status, the message,
+    /// and `Retry-After` if another attempt may succeed. Unless the new response has its own
+    /// `Retry-After` and `Cache-Control`, it keeps the default headers. Its status does not change
+    /// what is committed.
     #[must_use]
     pub fn on_error(
         mut self,
@@ -136,6 +198,27 @@ impl SessionLayer {
 
     /// Lets every request under this layer keep its session alive. By default, a request counts
     /// only if its handler asks for the session or the user.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use std::time::Duration;
+    /// # use axum::{Router, routing::get};
+    /// # use replica::{SessionLayer, testing::Browser};
+    /// let app = Router::new()
+    ///     .route("/article", get("This page needs no session."))
+    ///     .layer(SessionLayer::new(&replica).prolong_on_every_request());
+    ///
+    /// // In a test, with the default idle timeout of 30 minutes:
+    /// let mut ada = Browser::signed_in(&replica, "ada").await?;
+    /// for _ in 0..3 {
+    ///     replica.advance_clock(Duration::from_secs(20 * 60));
+    ///     ada.get(&app, "/article").await;
+    /// }
+    /// assert_eq!(replica.sessions_of("ada").await?.len(), 1);
+    /// # Ok(()) }
+    /// ```
     ///
     /// The other requests then cost a read, but their responses do not wait for it and do not
     /// change. [`do_not_prolong`](crate::Session::do_not_prolong) still exempts a request.
@@ -159,8 +242,19 @@ impl SessionLayer {
         self
     }
 
-    /// Keeps a user signed in when a request of another site, which lacks the cookies, sets
-    /// attributes. Those attributes are lost then. By default, their new session replaces the user's.
+    /// Keeps a user signed in when another site, such as a payment page, posts to a handler that
+    /// sets attributes.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// let layer = replica::SessionLayer::new(&replica).keep_user_across_sites();
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The browser sends such a request without the cookies. By default, the attributes start a new
+    /// session, which replaces the user's. With this option, the attributes are lost instead.
     ///
     /// A SAML or `form_post` callback that stores its result and redirects must then call
     /// [`renew`](crate::Session::renew), or the next page sees the previous user. Of nested layers,
@@ -172,6 +266,29 @@ impl SessionLayer {
     }
 
     /// Carries the session in this header instead of cookies, for API clients.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use axum::{Router, body::Body, http::Request, routing::get};
+    /// # use replica::{Counter, Session, SessionLayer};
+    /// # async fn visit(session: Session) -> replica::Result<String> {
+    /// #     Ok(format!("Visit {}", session.add(Counter::new("visits"), 1)?))
+    /// # }
+    /// use axum::http::HeaderName;
+    ///
+    /// let header = HeaderName::from_static("x-session");
+    /// let layer = SessionLayer::new(&replica).session_header(header);
+    /// let app = Router::new().route("/", get(visit)).layer(layer);
+    ///
+    /// // In a test:
+    /// let mut client = replica::testing::Browser::default();
+    /// let first = client.get(&app, "/").await;
+    /// let second = Request::get("/").header("x-session", &first.headers()["x-session"]);
+    /// assert_eq!(client.send(&app, second.body(Body::empty())?).await.body(), "Visit 2");
+    /// # Ok(()) }
+    /// ```
     ///
     /// A response has the header whenever its value changes. The client sends the latest value with
     /// each request, until it gets an empty one. The value is a secret, like a password.
@@ -185,14 +302,6 @@ impl SessionLayer {
     /// **Caches:** responses have this header in `Vary`, and the same `Cache-Control` as
     /// with cookies. But many shared caches ignore `Vary`, and do not treat an unknown header as
     /// sensitive. So never declare a response `public` that depends on the session.
-    ///
-    /// ```
-    /// # fn layer(replica: &replica::Replica) -> replica::SessionLayer {
-    /// use axum::http::HeaderName;
-    ///
-    /// replica::SessionLayer::new(replica).session_header(HeaderName::from_static("x-session"))
-    /// # }
-    /// ```
     #[must_use]
     pub fn session_header(mut self, name: HeaderName) -> Self {
         Arc::make_mut(&mut self.settings).session_header = Some(name);

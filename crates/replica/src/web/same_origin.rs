@@ -18,33 +18,50 @@ use crate::session::request::Initiator;
 /// Characters of a header that the log shows: enough for an ordinary origin.
 const LOGGED_CHARACTERS_MAX: usize = 100;
 
-/// Refuses forms, scripts and WebSockets of other origins with 403, also those of your other
-/// subdomains. Forms need no token, so a login page creates no session.
+/// Protects a router against cross-site request forgery (CSRF): it refuses the forms, scripts and
+/// WebSockets of other origins with 403.
 ///
-/// It reads `Sec-Fetch-Site`. Without that header, it compares `Origin` with `Host`. A request with
-/// neither is not from a current browser, and passes. So do GET, HEAD and OPTIONS: their handlers
-/// must change nothing.
+/// # Example
+///
+/// Add it before [`SessionLayer`](crate::SessionLayer), so that `on_error` renders its refusals.
+/// Routes that you add after it are open to other sites.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let replica = replica::Replica::local().await?;
+/// use axum::{Router, body::Body, http::Request, routing::post};
+/// use replica::{SameOriginLayer, SessionLayer};
+///
+/// let app = Router::new()
+///     .route("/order", post("ordered"))
+///     .layer(SameOriginLayer::new().trust("https://app.example.com")) // `trust` is optional
+///     .route("/paid", post("thank you")) // the callback of a payment provider
+///     .layer(SessionLayer::new(&replica));
+///
+/// // In a test:
+/// let mut browser = replica::testing::Browser::default();
+/// for (path, origin, status) in [
+///     ("/order", "https://other.example", 403),
+///     ("/order", "https://app.example.com", 200),
+///     ("/paid", "https://other.example", 200),
+/// ] {
+///     let form = Request::post(path).header("origin", origin).body(Body::empty())?;
+///     assert_eq!(browser.send(&app, form).await.status(), status);
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// Forms need no token, so a login page creates no session.
+///
+/// # What passes
+///
+/// The layer reads `Sec-Fetch-Site`. Without that header, it compares `Origin` with `Host`. Your
+/// other subdomains count as other origins. A request with neither header is not from a current
+/// browser, and passes. So do GET, HEAD and OPTIONS: their handlers must change nothing.
 ///
 /// The first refusal for each cause is logged as a warning, with the headers and the remedy. Later
 /// ones are logged at the level `debug`.
-///
-/// Add it before [`SessionLayer`](crate::SessionLayer), so that `on_error` renders its refusals.
-/// Routes that you add after it are open to other sites:
-///
-/// ```
-/// use axum::{Router, routing::post};
-/// use replica::{Replica, SameOriginLayer, SessionLayer};
-///
-/// # async fn log_in() {}
-/// # async fn paid() {}
-/// fn app(replica: &Replica) -> Router {
-///     Router::new()
-///         .route("/login", post(log_in))
-///         .layer(SameOriginLayer::new())
-///         .route("/paid", post(paid))
-///         .layer(SessionLayer::new(replica))
-/// }
-/// ```
 #[derive(Clone, Debug, Default)]
 pub struct SameOriginLayer {
     trusted: Arc<Vec<String>>,
@@ -86,12 +103,16 @@ impl RefusalCause {
 
 impl SameOriginLayer {
     /// Creates a layer that trusts no other origin.
+    ///
+    /// See the example of [`SameOriginLayer`].
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Also accepts requests from the pages of `origin`, such as `https://app.example.com`.
+    ///
+    /// See the example of [`SameOriginLayer`].
     ///
     /// # Panics
     /// `origin` is not a scheme and a host with an optional port.

@@ -29,9 +29,24 @@ use crate::signal::shutdown_signal;
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Replica {
-    /// Runs a service from start to shutdown: serves `app` with the [health
-    /// routes](Self::health_routes) until Ctrl-C, SIGTERM or an operator stops it. Then it drains
-    /// like [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
+    /// Serves `app` until Ctrl-C, SIGTERM or an operator stops it, and then hands this node's
+    /// sessions over. Use it in place of `axum::serve`.
+    ///
+    /// ```no_run
+    /// use axum::{Router, routing::get};
+    /// use replica::{Config, Replica, SessionLayer};
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let replica = Replica::start(Config::from_env()?).await?;
+    ///     let app = Router::new().route("/", get("Hello")).layer(SessionLayer::new(&replica));
+    ///     let listener = tokio::net::TcpListener::bind("0.0.0.0:8080").await?;
+    ///     Ok(replica.serve(listener, app).await?)
+    /// }
+    /// ```
+    ///
+    /// It adds the [health routes](Self::health_routes). At the shutdown, it drains like
+    /// [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
     /// requests, and [stops](Self::stop) the node.
     ///
     /// If `app` has its own `/health`, that one answers; see
@@ -73,6 +88,20 @@ impl Replica {
     /// Runs your own `server`, whose graceful shutdown waits for [`drain_on`](Self::drain_on), and
     /// then [stops](Self::stop) the node. As under [`serve`](Self::serve), open requests get at most
     /// 15 s after the drain, so that no client can prevent the handover.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let app = axum::Router::new();
+    /// # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    /// # let shutdown_signal = || async {};
+    /// let server = axum::serve(listener, app.merge(replica.health_routes()))
+    ///     .with_graceful_shutdown(replica.drain_on(shutdown_signal()));
+    /// replica.stop_after(server).await?;
+    /// assert!(!replica.health().is_ready());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`ServeError`]. End the process in any case.
