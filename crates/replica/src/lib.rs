@@ -18,7 +18,7 @@
 //! `Replica::local()` runs alone. For a cluster, start each instance with
 //! `Replica::start(Config::from_env()?)`; your handlers stay the same. Give all instances the same
 //! secret, and each other's addresses, which are called *seeds*. This runs three instances of a
-//! program `my-service` that takes its HTTP address as an argument:
+//! program `my-service` that takes its HTTP address as an argument, like the example:
 //!
 //! ```sh
 //! export REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)

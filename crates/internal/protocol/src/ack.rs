@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How many owners must acknowledge a commit, besides the coordinator that stamps it.
+/// How many other nodes must confirm a write before the response leaves.
+///
+/// The nodes that hold a copy of a session are its *owners*. The node that carries out the write is
+/// the *coordinator*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Ack {
     /// None. The last moments before a crash may be lost.
@@ -30,7 +33,8 @@ impl Ack {
     }
 }
 
-/// How many owners other than the coordinator have acknowledged a commit.
+/// How many other nodes have confirmed a write. It counts the [owners](Ack) of the session, without
+/// the coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AckReport {
     /// Owners that the level requires.

@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{EncodedValue, OrSet, PnCounter, Timestamp};
 
-/// The kind of an attribute. With equal `since`, the greater kind wins. Add new kinds at the end:
-/// the order is also the wire format.
+/// The kind of an attribute, which decides how parallel writes are merged.
+// With equal `since`, the greater kind wins. Add new kinds at the end: the order is also the wire
+// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum AttributeKind {
     /// Removed, or never set.

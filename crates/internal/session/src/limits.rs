@@ -51,9 +51,9 @@ pub const TOKEN_ENTRIES_MAX: usize = 64;
 /// must accept every copy that a peer holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionLimits {
-    /// At most [`ATTRIBUTES_MAX`].
+    /// How many attributes a session may have, at most 320.
     pub attributes_max: usize,
-    /// At most [`SESSION_BYTES_MAX`].
+    /// How many bytes a session may have, at most 256 KiB.
     pub session_bytes_max: usize,
 }
 

@@ -66,9 +66,9 @@ impl SessionHeader {
     }
 }
 
-/// Why a session ended. When two tombstones merge, the smaller reason wins: what a person did comes
-/// before what happened by itself. `Conflict` is last, because not every order of merges notices
-/// one.
+/// Why a session ended.
+// When two tombstones merge, the smaller reason wins: what a person did comes before what happened
+// by itself. `Conflict` is last, because not every order of merges notices one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum EndReason {
     /// The user logged out.

@@ -51,7 +51,7 @@ impl TokenKeys {
     }
 
     /// The signed cookie value for the session `key`: at most 128 characters for four writers, 1.5
-    /// kB for [`TOKEN_ENTRIES_MAX`]. Beyond that the oldest entries are dropped.
+    /// kB for 64. Beyond that the oldest entries are dropped.
     #[must_use]
     pub fn sign(&self, key: SessionKey, token: &VersionToken) -> String {
         let mut version = token.version.clone();
@@ -71,7 +71,7 @@ impl TokenKeys {
     /// Reads a cookie value that this cluster signed for the session `key`.
     ///
     /// # Errors
-    /// [`TokenError`]: treat the cookie as absent, and count it (rule K4).
+    /// The value is not such a token. Treat the cookie as absent, and count it.
     pub fn verify(&self, key: SessionKey, text: &str) -> Result<VersionToken, TokenError> {
         if text.len() > BYTES_MAX.div_ceil(3) * 4 {
             return Err(TokenError::Malformed);

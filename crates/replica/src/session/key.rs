@@ -257,6 +257,8 @@ macro_rules! key {
 
             /// A key whose name is only known at run time; values are stored as JSON.
             ///
+            /// See the example of [`Counter::named`].
+            ///
             /// # Errors
             /// The name is empty or longer than 128 bytes.
             pub fn named(name: impl AsRef<str>) -> Result<Self, NameError> {

@@ -111,11 +111,11 @@ use crate::session::working_copy::WorkingCopy;
 /// request has failed. So a handler need not call [`save`](Self::save). Code outside of a request
 /// must call it, as some of the examples below do.
 ///
-/// The first edit creates the session and its cookies. A visitor who only reads uses no memory.
+/// The first edit creates the session and its cookies. Until then, a visitor uses no memory.
 ///
 /// # When nodes are down
 ///
-/// If no reachable node has the visitor's session, the response is 503 and the handler does not
+/// If all nodes with the session are unreachable, the response is 503 and the handler does not
 /// run. Login and logout handlers take `LoginSession` instead, which works even then.
 #[derive(Clone)]
 pub struct Session(Arc<Inner>);

@@ -17,6 +17,9 @@ const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
 
 /// Chooses how long a login lasts. Pass it to [`Session::sign_in_with`].
 ///
+/// By default, a login ends after 30 minutes without use, after 24 hours, or when the browser is
+/// closed.
+///
 /// # Example
 ///
 /// A login with a "stay signed in" checkbox:
@@ -109,9 +112,9 @@ impl SignIn {
     }
 
     /// "Stay signed in on this device", for at most 30 days: when the session has expired or the
-    /// browser was closed, [`SessionLayer`](crate::SessionLayer) signs the visitor in again. The
-    /// browser gets a cookie with a [refresh token](crate::Replica::refresh). A sign-out ends it,
-    /// on this device or on another one.
+    /// browser was closed, `SessionLayer` signs the visitor in again. The browser gets a cookie
+    /// with a [refresh token](crate::Replica::refresh). A sign-out ends it, on this device or on
+    /// another one.
     ///
     /// See the example of [`SignIn`].
     ///

@@ -57,7 +57,7 @@ pub enum IssueError {
         /// The system error.
         source: io::Error,
     },
-    /// The certificate of the authority was not written by [`Ca::create`].
+    /// The certificate of the authority was not written by `replica-node cert ca`.
     #[error(
         "{path} is not a cluster's CA certificate; correct the path, or for a new cluster run \
          `cert ca`"

@@ -17,7 +17,8 @@ use serde::Serialize;
 pub(crate) use find::{differing_settings, find_risks};
 pub(crate) use gather::watch_risks;
 
-/// One entry of the list. `docs/operate/troubleshooting.md` explains each kind.
+/// A risk that the [`Status`](crate::Status) of a node reports. `docs/operate/troubleshooting.md`
+/// in the repository explains each kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Risk {
