@@ -1,8 +1,39 @@
-//! Remembers the members that have failed, and compares the members with the seeds. The cluster
-//! heals by forgetting a member; an operator must still hear that it is missing.
+//! Finds the nodes that should be members and are not, for the risks that `/health` reports.
 //!
-//! The seeds say which nodes should run. So a failed member is missing while a seed lists it. Any
-//! other is missing until a new member replaces it, and for `cluster.return_within` at most.
+//! The cluster heals by removing a member that has failed (rule D5 of
+//! `docs/internals/protocol.md`). The view then looks healthy, but an operator must still hear of
+//! the failure. Yet the report must end by itself if the node was meant to go. The seeds are the
+//! best evidence of what should run.
+//!
+//! # Terms
+//!
+//! A member has *failed* if it is gone from the view although it was not leaving. A failed member
+//! is
+//!
+//! - *listed* while the seeds resolve to an address at which it was the last member to answer;
+//! - *replaced* once the cluster has had as many members again as before the failure;
+//! - *missing* while it is listed, even if it is replaced. If it is neither listed nor replaced, it
+//!   is missing for `cluster.return_within`, and beyond that while it may be in the other half of a
+//!   split cluster (`may_be_other_half`);
+//! - *overdue*, and so reported, if it is missing and [`ROLLOUT_GRACE`] has passed since its
+//!   removal. While its address is silent, it gets no such grace.
+//!
+//! A seed at which no member has ever answered may hide a node too. It is *unanswered*, and overdue
+//! after the same grace. A closed port does not count, and neither does any address while the seeds
+//! have no more addresses of its IP family than the cluster has members.
+//!
+//! # Invariant
+//!
+//! No entry of `failed` has the name or the address of a member. After each tick, all entries are
+//! missing, except on a node that is left alone ([`ALONE_REPORT_MIN`]). A dropped entry does not
+//! come back, whatever the seeds list later.
+//!
+//! # Example
+//!
+//! A DNS name lists a, b and c. The process of c crashes, so its port is closed, and the leader
+//! removes it. c is missing at once, and overdue after [`ROLLOUT_GRACE`]. An hour later, c is still
+//! overdue, because it is listed. The operator takes c out of the DNS name. c is not replaced, but
+//! `cluster.return_within` has passed, so the next tick drops its entry.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,20 +68,21 @@ pub(crate) struct MissingNodes {
 struct FailedMember {
     name: MemberName,
     address: String,
+    /// When this node saw the removal.
     since: Duration,
-    /// The number of members before the failure, until the cluster has that many again.
+    /// The number of members before the failure; `None` once this member is replaced.
     size_before: Option<usize>,
-    /// False once this entry only shows that the failure has left this node alone.
+    /// False while this entry is kept only for [`ALONE_REPORT_MIN`].
     is_missing: bool,
 }
 
 impl MissingNodes {
-    /// True if a member has failed, and may still run.
+    /// True if a failed member is missing, overdue or not. That member may still run.
     pub(crate) fn has_failed_member(&self) -> bool {
         self.failed.iter().any(|failed| failed.is_missing)
     }
 
-    /// True if a failure has made the cluster smaller.
+    /// True if an entry of `failed` is not replaced.
     pub(crate) fn has_shrunk(&self) -> bool {
         self.failed.iter().any(|failed| failed.size_before.is_some())
     }
@@ -101,7 +133,8 @@ impl MissingNodes {
             if member.leaving || member.name == *own || has_member(&view.members, &member.name) {
                 continue;
             }
-            // This node may have skipped the view in which the member was leaving.
+            // This node may have skipped the view in which `member` was leaving. So only an entry
+            // in `view.absent`, or a recovery or merge, shows a failure.
             let is_absent = view.absent.iter().any(|absent| absent.name == member.name);
             if is_absent || view.generation != before.generation {
                 self.failed.push(FailedMember {
@@ -138,7 +171,8 @@ impl MissingNodes {
                 failed.is_missing = is_listed;
                 continue;
             }
-            // Seeds that omit some members cannot show that the other half of a cluster is gone.
+            // At least half of the cluster is gone, and may run on behind a partition. If the seeds
+            // omit even some of `members`, it proves nothing that they omit `failed`.
             let may_be_other_half = unreplaced >= members.len()
                 && !seeds.has_answer(&failed.address, &Answer::Closed)
                 && members.iter().any(|member| !is_seen(&self.seen_at, &member.name));
@@ -162,7 +196,7 @@ impl MissingNodes {
                     self.seen_at.insert(*address, name.clone());
                 }
                 Answer::Silent | Answer::Refused(_) | Answer::SameName => {
-                    // Behind NAT, or in the other family, it may be an address of a member.
+                    // Behind NAT, or in the other IP family, `address` may belong to a member.
                     let family = answers.keys().filter(|it| it.is_ipv4() == address.is_ipv4());
                     if !self.seen_at.contains_key(address) && family.count() > members.len() {
                         unanswered.push(address.to_string());
@@ -178,8 +212,9 @@ impl MissingNodes {
     }
 }
 
-/// The members of the oldest layout that stay. A replacement may join before the member that it
-/// replaces is removed, but the layout with both of them is never complete.
+/// Counts the members of the oldest layout that stay. `view.members` could be too many: a
+/// replacement may join before the failed member is removed. The layout with both of them is never
+/// complete.
 fn settled_size(view: &View) -> usize {
     let Some(oldest) = view.layouts.first() else { return 0 };
     let mut size = 0;

@@ -1,5 +1,6 @@
 //! Exchanges reports and lists of processes between the logs of the nodes, so that they can restore
-//! their sessions. Each log decides by the rules in [`protocol::persistence`].
+//! their sessions. Each log decides for itself; [`protocol::persistence`] explains how, and the
+//! terms.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +26,8 @@ pub struct LogSurroundings<'a> {
 }
 
 impl<'a> LogSurroundings<'a> {
-    /// `is_idle` is `None` until this process is about to exit. Then it says whether the other
-    /// members have all its writes.
+    /// `is_idle` is `None` until this process is about to exit. Then `is_idle` says whether the
+    /// other members have all writes of this process.
     // Rule spare-log (J9).
     pub(crate) fn of(known: &'a Knowledge, is_idle: Option<bool>) -> Self {
         let with_report = |name| {
@@ -79,7 +80,7 @@ impl Restore {
             .then(|| self.progress.refusal())
     }
 
-    /// Takes the report of this node's log. Returns what all logs in reach may yet bring.
+    /// Takes the report of this node's log. Returns the highest level of all reports in reach.
     pub(crate) fn handle_report(
         &mut self,
         known: &Knowledge,
@@ -90,7 +91,7 @@ impl Restore {
         let mut reports = Vec::new();
         for (name, node) in known.reached_nodes() {
             let Some(report) = known.peers.log_report(&name) else { continue };
-            // Until it has the view, a node cannot tell that this cluster has its sessions.
+            // A peer without this cluster's view cannot tell yet whether its stop is superseded.
             let is_uninformed = is_established && node.generation != known.cluster.generation();
             let limit = if is_uninformed { Unrestored::Awaited } else { Unrestored::Needed };
             unrestored = unrestored.max(report.unrestored.min(limit));
@@ -111,7 +112,8 @@ impl Restore {
         self.sent.insert(peer, (list, now));
     }
 
-    /// Call it after the status has left: a member must not restore before it has this report.
+    /// Call this after the status with `self.report` was sent. A list lets a member restore, and
+    /// that member must first know from `LogReport::restoring` whether this node has a later stop.
     // Rule known-processes (J5).
     pub(crate) fn send_lists(&mut self, known: &Knowledge, list: ListId, output: &mut Output) {
         if !known.shard_view.is_current() {

@@ -7,9 +7,58 @@
 //!    └── an end is not synced yet: its confirmation waits ◄──────────────────────┘
 //! ```
 //!
-//! A log cannot know of ends after its last write. So a starting node brings only the ends of its
-//! log, and sets the sessions aside. They return once the cluster has the ends of every process that
-//! may have run longer ([`OwnLog`]).
+//! # Restore
+//!
+//! A log lacks the *ends* (logouts, for example) that other nodes confirmed after its last write.
+//! If a restarted node simply served its sessions, it would undo those logouts. So a starting node
+//! brings only its tombstones into the cluster, and sets its sessions aside in a file. [`OwnLog`]
+//! decides when they return, by rules J4 to J10 of `docs/internals/protocol.md`.
+//!
+//! ## Terms
+//!
+//! A *process* is one run of a node, known by its random start number. A *stop* (`Stop`) is what a
+//! new process notes about the previous one: its last view, when it last served, and how many
+//! sessions it left. For a stop, each known process that is not a member now is one of these:
+//!
+//! - *Settled*: nobody waits for it. It has left in order, a new process has taken over its log,
+//!   or the members have [given that log up](OwnLog::give_up). Members tell each other in a
+//!   [`ProcessList`].
+//! - *Outlived*: it was removed before the stop, and no list has seen it since. The stopped process
+//!   already served without its ends, so the restore does not wait for them. If it had only just
+//!   gone, it is also *expected*: its log may bring further sessions.
+//! - *Missing*: any other, even one that joined after the stop. Only its log may have some end.
+//!
+//! ## Invariant
+//!
+//! The sessions of a stop reach the shards only while no process is missing, the view is *stable*
+//! (no transition runs), and all members with a log have sent their lists in that view. The owners
+//! then have the tombstones, which win the merge. The file stays until the sessions have *spread*
+//! to their owners, or until `max_age_ms` after the stop. A node whose last view had no other
+//! member has nobody to wait for, and keeps its sessions at once, unless its clock has gone back.
+//!
+//! ## Requests in the meantime
+//!
+//! A session that no member has may yet return, so the request for it gets "unavailable" during a
+//! restore, and for `wait_ms` while a process is missing or expected. [`Unrestored`] has the
+//! levels. Two facts lower the level, but neither lifts the invariant:
+//!
+//! - A stop is *superseded* if a process of its last view is still a member, and no slot was lost.
+//!   The cluster then has the sessions anyway, so no request fails because of a missing process.
+//! - A node is *established* once it has served below the level `Needed`. A log that arrives after
+//!   that raises the level only to `Awaited`, unless a slot was lost.
+//!
+//! ## Example
+//!
+//! Nodes a and b run as the processes a1 and b1. a1 crashes. b1 confirms Ada's logout, and crashes
+//! before it has removed a1.
+//!
+//! 1. a2 takes over the log of a1, which settles a1. It sets the sessions aside, Ada's among them,
+//!    and founds a cluster. b1 is missing, so a2 reports `Needed`.
+//! 2. b2 does the same with the log of b1, joins, and hands over Ada's tombstone.
+//! 3. The view becomes stable. The list of b2 settles b1 for a2, and the list of a2 settles a1 for
+//!    b2.
+//! 4. Both read their files. Ada's session loses against its tombstone, and the others spread. Both
+//!    nodes delete their files, and are established.
 
 mod history;
 mod own_log;

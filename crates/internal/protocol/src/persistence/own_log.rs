@@ -1,4 +1,5 @@
-//! Decides when the sessions that this node has set aside return to the cluster.
+//! Decides when the sessions that this node has set aside return to the cluster. The
+//! [parent module](super) explains the terms and the invariant.
 //!
 //! ```text
 //! start ─► set aside ─► join ─► a stable view, and the lists of all members
@@ -58,7 +59,7 @@ pub struct RestorePolicy {
     pub max_age_ms: u64,
     /// How long requests get "unavailable" for a missing log, in milliseconds.
     pub wait_ms: u64,
-    /// True if sessions are then restored without it.
+    /// True if sessions are restored without a missing log after `wait_ms`.
     pub restores_without_all: bool,
 }
 
@@ -67,16 +68,16 @@ pub struct RestorePolicy {
 pub struct FoundLog {
     /// What the log says about itself.
     pub summary: LogSummary,
-    /// When an earlier process last served with it.
+    /// When an earlier process last served with this log.
     pub served: Time,
-    /// The number of its sessions.
+    /// The number of sessions in the log.
     pub sessions: u64,
 }
 
-/// What becomes of the sessions in a log. Its ends always stay.
+/// What becomes of the sessions in a log. Its tombstones always stay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// They stay: the node ran alone.
+    /// They stay: the node ran alone, or has no sessions to set aside.
     Keep,
     /// They move to the file with this id.
     SetAside(u64),
@@ -106,7 +107,7 @@ pub struct ListId {
     version: u64,
 }
 
-/// How far the sessions of one stop are restored.
+/// How far the sessions of the stop with this [`Stop::id`] are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RestoreStage {
     Reading(u64),
@@ -136,6 +137,7 @@ pub struct OwnLog {
     active_at: Time,
     /// When an earlier process last served with this log.
     served: Time,
+    /// True once this process has kept the sessions of its log, or those of a stop have spread.
     has_restored: bool,
     resumes_alone: bool,
     report: LogReport,
@@ -172,7 +174,7 @@ impl OwnLog {
         };
         let verdict = match own.summary.history.view {
             None => Verdict::Keep,
-            // It may be a snapshot of a process that ran much longer, so it stands for nobody.
+            // The log may be an old backup of a process that ran much longer, so it settles nobody.
             Some(_) if own.is_expired(found.served, now) => {
                 own.summary = LogSummary::default();
                 Verdict::TooOld
@@ -189,7 +191,7 @@ impl OwnLog {
         processes.note_running(&view.members, served);
         history.starts.iter().for_each(|start| processes.settle(*start, name, now));
         if stops.iter().any(|stop| stop.id() == view.writer && stop.sessions > 0) {
-            // The previous process has set them aside, and never became a member.
+            // The previous process has set the sessions aside, and never became a member.
             return Verdict::Keep;
         }
         let recent = served.minus(self.policy.wait_ms);
@@ -252,7 +254,7 @@ impl OwnLog {
         self.resumes_alone
     }
 
-    /// The id of the sessions that must be passed to the shards now.
+    /// The id of the stop whose sessions must be passed to the shards now.
     #[must_use]
     pub const fn sessions_to_read(&self) -> Option<u64> {
         match self.step {
@@ -311,7 +313,7 @@ impl OwnLog {
         self.early_lists.insert(peer, list);
     }
 
-    /// Does without the logs of these processes. The members follow.
+    /// Settles `processes` without their logs. The next [`list`](Self::list) tells the members.
     // Rule spare-log (J9).
     pub fn give_up(&mut self, processes: &Processes, now: Time) {
         for (start, name) in processes {
@@ -397,7 +399,8 @@ impl OwnLog {
         }
     }
 
-    /// True if the owners have the ends of all members, and this node knows whom they lack.
+    /// True if the owners have the tombstones of all members, and `merged` has each member with a
+    /// log. Until then, [`missing`](Self::missing) may be incomplete.
     // Rule all-ends-first (J6).
     fn is_informed(&self, observed: &Observed<'_>) -> bool {
         let has_told = |name: &MemberName| {
@@ -443,7 +446,7 @@ impl OwnLog {
         }
     }
 
-    /// True if the cluster has gone on, and has everything that was acknowledged before the stop.
+    /// True if the cluster has gone on, and has everything that was acknowledged before `stop`.
     fn is_continued(&self, stop: &Stop) -> bool {
         stop.is_superseded || self.view.as_ref().is_some_and(|view| stop.is_continued_by(view))
     }
@@ -452,7 +455,7 @@ impl OwnLog {
         stop.missing(&self.summary.processes, &self.members)
     }
 
-    /// True until the stop has waited for this long.
+    /// True until `wait_ms` after `stop.waits_since`.
     fn waits(stop: &Stop, wait_ms: u64, now: Time) -> bool {
         stop.waits_since.is_none_or(|since| now.since(since) < wait_ms)
     }
@@ -467,6 +470,7 @@ impl OwnLog {
         awaited
     }
 
+    /// Gives up the missing logs that [`Stop::can_spare`] or `restores_without_all` allows.
     // Rule spare-log (J9).
     fn give_up_where_allowed(&mut self, observed: &Observed<'_>) {
         let now = observed.now;
@@ -484,7 +488,7 @@ impl OwnLog {
             } else {
                 continue;
             };
-            // A member with that name would have settled the process, if it had its log.
+            // A node that is back and has not settled its old process has lost that log for good.
             let is_back = |name: &MemberName| self.members.values().any(|member| member == name);
             if missing.values().all(is_back) || !Self::waits(stop, wait_ms, now) {
                 given_up.extend(missing);

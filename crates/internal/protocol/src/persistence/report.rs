@@ -1,4 +1,4 @@
-//! What nodes tell each other about their logs.
+//! What nodes tell each other about their logs. The [parent module](super) explains the terms.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use session::Time;
 
 use super::Processes;
 
-/// What sessions that may yet return from a log mean for a session that no member has. Each level
+/// How nodes treat a session that no member has, but that may yet return from a log. Each level
 /// includes the one before.
 // Rule unrestored-is-not-absent (J7).
 #[derive(
@@ -17,34 +17,36 @@ pub enum Unrestored {
     /// No session can return.
     #[default]
     Nothing,
-    /// Its logout leaves a tombstone.
+    /// A logout of such a session leaves a tombstone, so that no restore brings the session back.
     Possible,
-    /// A client with its token gets "unavailable".
+    /// A client with a version token for the session gets "unavailable".
     Awaited,
-    /// So does a client without a token: the cluster lacks the sessions from before its stop.
+    /// So does a client without a token: the cluster lacks the sessions of a whole `Stop`.
     Needed,
 }
 
 /// Part of the status of a node that has a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReport {
-    /// What this node asks of all nodes.
+    /// The level that this node asks for. All nodes apply the highest level in reach.
     pub unrestored: Unrestored,
-    /// The time of its latest stop whose sessions it restores, or may be about to.
+    /// The latest `Stop::served` of the stops that this node restores, or may be about to restore.
     pub restoring: Option<Time>,
-    /// Sessions that it has set aside, unless the cluster has gone on without a loss.
+    /// How many sessions this node has set aside. Superseded stops do not count.
     pub sessions: u64,
-    /// The processes whose logs it lacks.
+    /// The missing processes, and the expected ones until `waits_until`. Superseded stops do not
+    /// count.
     pub missing: Processes,
-    /// Until when it waits for them, in cluster time; `None` unless it waits, as a member.
+    /// Until when requests get "unavailable" because of `missing`, in cluster time. `None` before
+    /// this node is a member, and after the wait.
     pub waits_until: Option<Time>,
-    /// Identifies the views of its stops in which each logout was on the disks of two members.
+    /// The `Stop::redundant_view` of each stop that has one.
     pub redundant_views: BTreeSet<u64>,
-    /// True once it has served while no sessions were [needed](Unrestored::Needed).
+    /// True once this node has served while no sessions were [needed](Unrestored::Needed).
     pub is_established: bool,
-    /// True if each logout that it confirms is on another node too.
+    /// True if each logout that this node confirms is on another node too.
     pub has_copies: bool,
-    /// False while its disk fails.
+    /// False while the disk of this node fails.
     pub is_written: bool,
 }
 

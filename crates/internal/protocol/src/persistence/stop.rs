@@ -1,4 +1,5 @@
-//! A stop of this node: who may have run longer, and the sessions that wait for their logs.
+//! A stop of this node: who may have run longer, and the sessions that wait for their logs. The
+//! [parent module](super) explains the terms.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +14,19 @@ use crate::membership::View;
 pub(super) struct Stop {
     /// The last view of the process that has stopped.
     pub(super) view: LoggedView,
-    /// When that process last served.
+    /// When the stopped process last served.
     pub(super) served: Time,
-    /// The unsettled processes that were no members any more.
+    /// The start numbers of the unsettled processes that `view` no longer lists.
     outlived: BTreeSet<u64>,
-    /// Those among them that had only just gone. Their logs may have further sessions.
+    /// The processes of `outlived` that had only just gone. Their logs may have further sessions.
     expected: Processes,
-    /// True if every logout of that view was on the disks of two members.
+    /// True if every logout in `view` was on the disks of two members.
     is_redundant: bool,
-    /// Sessions that are set aside.
+    /// How many sessions are set aside; 0 if the node has kept them, and once they have spread.
     pub(super) sessions: u64,
     /// When this node began to wait for the other logs, as a member.
     pub(super) waits_since: Option<Time>,
-    /// True once the cluster is known to have gone on without a loss. Nobody misses the sessions.
+    /// True once [`is_continued_by`](Self::is_continued_by) has held for a stable view.
     pub(super) is_superseded: bool,
 }
 
@@ -52,18 +53,19 @@ impl Stop {
         }
     }
 
-    /// Names the file of its sessions.
+    /// The start number of the stopped process. It names the file with the sessions.
     pub(super) const fn id(&self) -> u64 {
         self.view.writer
     }
 
-    /// The processes that may have ended its sessions, and whose ends the `members` lack.
+    /// The processes that may have ended some of `self.sessions`, and whose tombstones the present
+    /// `members` may lack.
     // Rule all-ends-first (J6).
     pub(super) fn missing(&self, known: &KnownProcesses, members: &Processes) -> Processes {
         let mut missing = unsettled(&self.view.members, known, members);
         if self.sessions > 0 {
             let later = known.unsettled().filter(|(start, _, seen)| {
-                // A removed process can return, and then outlive this one.
+                // A removed process can return, and then run longer than `self.served`.
                 let is_outlived = self.outlived.contains(start) && *seen <= self.served;
                 !is_outlived && !members.contains_key(start)
             });
@@ -77,15 +79,16 @@ impl Stop {
         unsettled(&self.expected, known, members)
     }
 
-    /// Identifies the members of its view, if each logout was on the disks of two of them.
+    /// Identifies the members of `self.view`, if each logout was on the disks of two of them.
     pub(super) fn redundant_view(&self) -> Option<u64> {
         // Start numbers are random.
         self.is_redundant.then(|| self.view.members.keys().fold(0, |id, start| id ^ start))
     }
 
-    /// True if the other logs have every logout of the `missing` processes. `alike` other nodes
-    /// have stopped in the same redundant view: one that ran longer may have handed its ends over.
-    /// They must be a majority, or two restores could each go without the other's logs.
+    /// True if the other logs have every logout of the `missing` processes. `alike` counts the
+    /// other members that report the same [`redundant_view`](Self::redundant_view). A node that ran
+    /// on in a later view does not count, because it may have handed its tombstones over. With this
+    /// node, `alike` must be a majority, or two restores could each go without the other's logs.
     // Rule spare-log (J9).
     pub(super) fn can_spare(&self, missing: &Processes, alike: usize) -> bool {
         let members = &self.view.members;
@@ -93,7 +96,8 @@ impl Stop {
         self.is_redundant && is_one_member && members.len() >= 3 && alike + 2 >= members.len()
     }
 
-    /// True if a process of its view still runs in this one, and has lost no slot since.
+    /// True if a process of `self.view` is still a member of `view`, and no slot was lost between
+    /// the two views.
     pub(super) fn is_continued_by(&self, view: &View) -> bool {
         view.members.iter().any(|member| self.view.members.contains_key(&member.start))
             && !view.has_lost_slots_since(self.view.epoch)

@@ -1,4 +1,4 @@
-//! What this node's log asks of all nodes.
+//! Makes the [`LogReport`] of this node. [`crate::persistence`] explains the terms.
 
 use session::Time;
 
@@ -75,7 +75,7 @@ impl OwnLog {
         }
     }
 
-    /// True if the cluster lacks the sessions from before this stop as a whole.
+    /// True if the cluster lacks the sessions from before `stop` as a whole.
     fn is_needed(&self, stop: &Stop, observed: &Observed<'_>) -> bool {
         let has_lost_slots =
             self.view.as_ref().is_some_and(|view| view.has_lost_slots_since(stop.view.epoch));
