@@ -5,7 +5,7 @@ use session::{Incarnation, SessionKey, Time};
 use super::Node;
 use crate::counters::Counters;
 use crate::liveness::ClockState;
-use crate::membership::View;
+use crate::membership::{MemberName, View};
 use crate::message::MemoryPressure;
 use crate::store::Store;
 use crate::unavailable::{Claim, UnavailableReason};
@@ -48,6 +48,11 @@ impl Node {
     #[must_use]
     pub fn sync_pending(&self) -> usize {
         self.cluster.sync_pending()
+    }
+
+    /// The members that this node still has to catch up with; none under a fixed view.
+    pub fn sync_sources(&self) -> impl Iterator<Item = &MemberName> {
+        self.cluster.sources().iter().filter_map(|source| self.cluster.view.name_of(*source))
     }
 
     /// True if this node owns the slot of `key` and has all acknowledged writes to it.
