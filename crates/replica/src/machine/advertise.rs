@@ -56,8 +56,8 @@ pub(crate) async fn find_own_host(config: &Config) -> Option<OwnHost> {
         }
     }
     tracing::info!(
-        "neither a seed nor the host name shows this node's address, so it advertises {name:?} \
-         until a seed answers or another node connects"
+        "this node cannot find its own IP address yet, so it tells other nodes to reach it at \
+         {name:?} until a seed answers or a node connects; if none does, set node.advertise"
     );
     Some(OwnHost::Guessed(name))
 }
