@@ -46,9 +46,15 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
     secrets.retain(|secret| secret.len() > 8);
     assert!(secrets.len() > 10 && texts.len() > 10, "{} {}", secrets.len(), texts.len());
     for node in &nodes {
+        node.wait_for_error("all shards have caught up").unwrap();
         let lines = node.error_lines();
         assert!(lines.iter().any(|line| line.contains("is reachable")), "{lines:?}");
         assert!(lines.len() < ERROR_LINES_MAX, "the first lines were dropped");
+        // A request logs nothing, unless it gets 503.
+        let rare = ["catching up", "a session is unavailable", "a session cannot be written"];
+        for line in lines.iter().filter(|line| line.contains("DEBUG replica")) {
+            assert!(rare.iter().any(|text| line.contains(text)), "{line}");
+        }
         texts.extend(lines);
     }
     for text in texts {

@@ -45,6 +45,8 @@ struct State {
     busy_since: Option<Instant>,
     status: PersistenceStatus,
     notice: Option<(String, Instant)>,
+    /// The last line of [`log_restore`](Self::log_restore).
+    logged_restore: String,
 }
 
 impl LogControl {
@@ -57,6 +59,7 @@ impl LogControl {
             busy_since: None,
             status: PersistenceStatus::default(),
             notice: notice.map(|notice| (notice, Instant::now())),
+            logged_restore: String::new(),
         };
         Self { state: Mutex::new(state), changed: Condvar::new(), policy }
     }
@@ -137,6 +140,7 @@ impl LogControl {
     pub(crate) fn review(&self, observed: &Observed<'_>) -> LogReport {
         let mut state = self.state.lock();
         state.own.review(observed);
+        state.log_restore();
         if state.has_work() {
             self.changed.notify_one();
         }
@@ -221,7 +225,10 @@ impl LogControl {
         }
         // The file is about to be deleted.
         self.write(writer, stores, Scope::AllAwaited);
-        self.state.lock().own.handle_read(id);
+        let mut state = self.state.lock();
+        state.own.handle_read(id);
+        state.log_restore();
+        drop(state);
         stores.handle_log_progress();
     }
 
@@ -291,6 +298,37 @@ impl State {
             || self.is_closing
             || self.own.sessions_to_read().is_some()
             || *self.own.summary() != self.synced
+    }
+
+    /// Logs the stage of the restore, and what it means for requests, whenever these change.
+    fn log_restore(&mut self) {
+        if !tracing::enabled!(tracing::Level::DEBUG) {
+            return;
+        }
+        let LogReport { unrestored, sessions, missing, is_established, .. } = self.own.report();
+        let stage = if self.own.sessions_to_read().is_some() {
+            "reading the sessions that were set aside"
+        } else if self.own.is_spreading() {
+            "spreading the sessions to their owners"
+        } else if self.own.summary().set_aside().next().is_none() {
+            "no sessions are set aside"
+        } else if self.own.list_id().is_none() {
+            "waiting for a stable view"
+        } else if *sessions == 0 {
+            "waiting for other session logs, while the cluster has gone on without a loss"
+        } else if missing.is_empty() {
+            "waiting for a member's list or later stop, or for the clock or the disk"
+        } else {
+            "waiting for the missing session logs"
+        };
+        let missing = Vec::from_iter(missing.values().map(|name| &name.0));
+        let line = format!(
+            "{stage} missing={missing:?} unrestored={unrestored:?} established={is_established}"
+        );
+        if line != self.logged_restore {
+            tracing::debug!("restore: {line}");
+            self.logged_restore = line;
+        }
     }
 
     fn report(&self) -> LogReport {

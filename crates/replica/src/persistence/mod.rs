@@ -171,8 +171,11 @@ impl OpenLog {
         let (own, verdict) = OwnLog::new(found, &options.name, start, policy, now);
         let stores = Loading { shards: RefCell::new(shards), now };
         match verdict {
-            Verdict::Keep => {}
-            Verdict::SetAside(id) => writer.set_sessions_aside(id, &stores),
+            Verdict::Keep => tracing::debug!(sessions, "restore: keeping the sessions of the log"),
+            Verdict::SetAside(id) => {
+                tracing::debug!(sessions, "restore: setting the sessions of the log aside");
+                writer.set_sessions_aside(id, &stores);
+            }
             // The other nodes may well be running.
             Verdict::TooOld => tracing::warn!(
                 "the sessions on disk ({sessions}) are not restored: the node was down for \

@@ -56,6 +56,8 @@ pub(super) async fn run(
         never = transfers.keep_connections() => match never {},
         never = progress.keep_reporting() => match never {},
     };
+    // The text of `outcome` may contain the prefixes of keys.
+    tracing::debug!(has_failed = outcome.is_err(), phase = migration.phase(), "move: ended");
     if outcome.is_err() || request.is_dry_run {
         let redis = &migration.upstream;
         // Otherwise the lease ends it.
@@ -74,7 +76,9 @@ async fn run_steps(shared: &Shared, scope: &Scope<'_>) -> Result<String, String>
     if migration.side() == request.to {
         return Ok(nothing_to_move(scope).await);
     }
+    tracing::debug!(to = ?request.to, request.is_dry_run, "move: inspecting the Redis");
     let clients = progress.unless_interrupted(inspect_redis(scope).boxed()).await?;
+    tracing::debug!("move: taking the lease in the Redis");
     let Some(lease) = progress.unless_interrupted(Lease::take(scope).boxed()).await? else {
         return Ok(nothing_to_move(scope).await);
     };
@@ -110,8 +114,10 @@ async fn make_plan(
     lease: &Lease<'_>,
     clients: OtherClients,
 ) -> Result<(Plan, Confirmations), String> {
+    tracing::debug!(lease.phase, "move: waiting for all nodes to confirm");
     scope.progress.set("waiting for all nodes".to_owned());
     let confirmed = lease.confirmations("", Instant::now() + NODES_TIMEOUT).await??;
+    tracing::debug!(nodes = confirmed.len(), "move: making the plan");
     let usage = lease.usage(&confirmed).await?;
     // The flag says that there are other clients, which a watch may miss. With neither a sign of
     // them nor a command through a node, all keys move: a move back will not harm foreign ones.
@@ -137,8 +143,10 @@ async fn make_plan(
 
 impl Mover<'_> {
     async fn move_keys(&mut self) -> Result<(), String> {
+        tracing::debug!("move: copying all keys");
         self.copier.copy_all().await?;
         self.copier.refuse_loss().await?;
+        tracing::debug!(keys = self.copier.copied, "move: verifying the copies");
         self.copier.verify().await?;
         self.scope.progress.set("copying the keys that have changed meanwhile".to_owned());
         let mut obstacle = String::new();
@@ -146,10 +154,12 @@ impl Mover<'_> {
         for number in 1..=CUTOVERS_MAX {
             self.prepare_cutover().await?;
             self.copier.largest = None;
+            tracing::debug!("move: beginning cutover {number}");
             match self.cut_over(&number.to_string()).await? {
                 Ok(()) => return Ok(()),
                 Err(problem) => obstacle = problem,
             }
+            tracing::debug!("move: cutover {number} has failed: {obstacle}");
             self.lease.end_cutover().await?;
             if let Some(problem) = self.blame_large_key() {
                 obstacle = problem;
@@ -186,7 +196,7 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// After the inner error, another cutover may succeed.
+    /// After the inner error, another cutover may succeed. That error is logged, and names no key.
     async fn cut_over(&mut self, cutover: &str) -> Result<Result<(), String>, String> {
         const TOO_BUSY: &str = "keys change faster than they are copied; repeat at a quieter time";
         let end = self.lease.begin_cutover(cutover).await?;
@@ -223,6 +233,7 @@ impl Mover<'_> {
     async fn copy_changes(&mut self) -> Result<usize, String> {
         let changes = self.lease.take_changes().await?;
         self.copier.copy_changes(&changes).await?;
+        tracing::debug!(keys = changes.len(), "move: copied the keys that have changed");
         Ok(changes.len())
     }
 
@@ -264,6 +275,7 @@ impl Mover<'_> {
 
     /// Removes the copied keys after a failure, and says whether that has worked.
     async fn take_back(&mut self) -> &'static str {
+        tracing::debug!("move: removing the copies after a failure");
         let Self { lease, copier, .. } = self;
         let undo = async {
             lease.end_cutover().await?;

@@ -160,15 +160,22 @@ impl Participant<'_> {
         self.cutover = None;
         self.step.cutover.clear();
         if !is_moving {
+            tracing::debug!(phase = migration.phase(), "move: this node sees no move any more");
             self.step = step;
         } else if let Ok(idle) = timeout(CUTOVER_TIMEOUT, migration.gate.write()).await {
             self.cutover = (!step.cutover.is_empty()).then_some(idle);
+            tracing::debug!(holds_commands = self.cutover.is_some(), "move: this node takes part");
             self.step = step;
+        } else {
+            tracing::debug!("move: a running command keeps this node from confirming the step");
         }
     }
 
     fn handle_silence(&mut self) {
         let was_in_cutover = self.cutover.is_some();
+        if was_in_cutover {
+            tracing::debug!("move: the Redis fell silent in a cutover, so the phase is in doubt");
+        }
         self.migration.update(|state| {
             state.redis = Contact::Silent;
             state.is_in_doubt |= was_in_cutover;

@@ -66,6 +66,13 @@ impl Driver {
                 log_departure(incarnation, &cluster.view, view);
             }
             cluster.adopt(view);
+            tracing::debug!(
+                view.generation,
+                view.epoch,
+                members = view.members.len(),
+                layouts = ?Vec::from_iter(view.layouts.iter().map(|layout| layout.epoch)),
+                "adopting a view"
+            );
             if before != after {
                 self.standing.send_modify(|standing| standing.is_member = false);
                 self.call_all(Node::handle_removal);
@@ -82,6 +89,7 @@ impl Driver {
             }
             self.match_connections(cluster, now);
         });
+        self.log_catch_up();
         self.update_synced();
     }
 
@@ -200,6 +208,31 @@ impl Driver {
     /// True if no request waits, and the other members have all writes of this process.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_member() && !self.any_shard(|node| !node.is_idle())
+    }
+
+    /// Names the members whose data some shard still lacks, whenever they change.
+    pub(super) fn log_catch_up(&self) {
+        if !tracing::enabled!(tracing::Level::DEBUG) {
+            return;
+        }
+        let mut sources = BTreeSet::new();
+        self.for_each_shard(|node| sources.extend(node.sync_sources().cloned()));
+        let mut logged = self.logged_sources.lock();
+        if sources != *logged && !sources.is_empty() {
+            let members = Vec::from_iter(sources.iter().map(|name| &name.0));
+            tracing::debug!(?members, "catching up: comparing sessions with these members");
+        }
+        *logged = sources;
+    }
+
+    /// One more shard has caught up with the layout of `epoch`.
+    pub(super) fn count_synced_shard(&self, epoch: u64) {
+        let mut synced_in = self.synced_in.lock();
+        let shards = synced_in.entry(epoch).or_default();
+        *shards += 1;
+        if *shards == SHARDS {
+            tracing::debug!(layout = epoch, "catching up: all shards have caught up");
+        }
     }
 
     /// The epochs of current layouts with which all shards have caught up.

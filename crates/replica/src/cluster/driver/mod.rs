@@ -26,7 +26,7 @@ mod tick;
 mod time;
 mod unavailable;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -95,6 +95,8 @@ pub(crate) struct Driver {
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.
     synced_in: Mutex<BTreeMap<u64, u16>>,
+    /// The members to catch up with, as the debug log has last named them.
+    logged_sources: Mutex<BTreeSet<MemberName>>,
     pause_recovery: Mutex<PauseRecovery>,
     pub(crate) idle_period: IdlePeriod,
     /// To the membership task; `None` if the configuration fixes the members.
@@ -169,6 +171,7 @@ impl Driver {
             last_unavailable: Mutex::default(),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
+            logged_sources: Mutex::default(),
             pause_recovery: Mutex::default(),
             idle_period: IdlePeriod::default(),
             membership_events,
@@ -315,7 +318,7 @@ impl Driver {
         match event {
             Event::Session(event) => self.report(Report::Changed(event)),
             Event::Synced(epoch) => {
-                *self.synced_in.lock().entry(epoch).or_default() += 1;
+                self.count_synced_shard(epoch);
                 self.update_synced();
                 self.notify_membership(MembershipEvent::Changed);
             }

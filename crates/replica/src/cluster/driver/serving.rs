@@ -37,6 +37,11 @@ impl Driver {
         if self.has_joined() || self.holds_requests() == holds {
             return;
         }
+        if holds {
+            tracing::debug!("holding the first requests until this node may serve");
+        } else {
+            tracing::debug!("no longer holding the first requests");
+        }
         // This process joins under the same lock.
         self.with_cluster(|_, _| {
             self.holds_requests.store(holds, Ordering::Relaxed);

@@ -71,6 +71,7 @@ impl Driver {
         self.check_memory();
         self.tick_surplus();
         self.report_lost_slots();
+        self.log_catch_up();
         self.review_fixed_log();
         silent
     }

@@ -41,7 +41,8 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
             ("ZADD sess:sorted 0.1 a -inf b", "2"),
         ],
     );
-    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    let filter = "info,replica=debug,resp_server=debug,keyspace=debug";
+    let node = Node::alone(&[(MOVE_FROM, &redis.url()), ("RUST_LOG", filter)]);
     expect(&mut node.client(), &[("GET sess:secret1", "ada")]);
     let report = succeed(&node, "move-in --match sess:*");
     let left = ["1 list \"sess:jobs:*\" in database 0", "1 string \"cache:*\"", "in database 20"];
@@ -79,6 +80,15 @@ fn keys_move_in_and_back_with_their_times_and_logouts() {
     assert_lives_an_hour(&mut old, "sess:hash");
     expect(&mut old, &[("DEL sess:hash", "1")]);
     expect(&mut new, &[("EXISTS sess:hash", "0")]);
+
+    node.process.wait_for_error("move: ended has_failed=false phase=2").unwrap();
+    let mut lines = node.process.error_lines();
+    lines.retain(|line| line.contains("DEBUG"));
+    let log = lines.join("\n");
+    assert_has(&log, &["to=Cluster", "making the plan", "verifying", "holds_commands=true"]);
+    for hidden in ["sess:", "cache:", "secret", "theme", "dark"] {
+        assert!(!log.contains(hidden), "{log}");
+    }
 }
 
 #[test]
