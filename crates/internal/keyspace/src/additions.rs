@@ -137,7 +137,7 @@ impl<H: Host> Keyspace<H> {
         amount: Number,
     ) -> Result<Attempt> {
         let register = field.map_or(VALUE, field_register);
-        let record = entry.leading();
+        let record = entry.record_to_add_to(&register);
         let mut edits = counters::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;
         let Some(field) = field else {
             // A new string gets no value, so a concurrent `SET` counts as the earlier command.
@@ -146,6 +146,8 @@ impl<H: Host> Keyspace<H> {
         if !exists {
             edits.push(write_field(field, b"0"));
             self.check_growth(entry, &entry.registers()?, &edits[edits.len() - 1..])?;
+            // A removal of the field leaves the counters that it has not seen.
+            Box::pin(self.remove_fields(entry, &[register])).await?;
         }
         self.add((key, Kind::Hash), entry, record, edits).await
     }

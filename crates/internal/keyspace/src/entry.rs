@@ -102,6 +102,17 @@ impl Entry {
         latest_string(&self.live).or_else(|| self.live.first())
     }
 
+    /// The record whose counters take an addition to this register. For a field, that record must
+    /// hold the field: any other record can become `empty`, and its counters then no longer count.
+    pub(crate) fn record_to_add_to(&self, register: &AttributeName) -> Option<&Record> {
+        if self.kind() == Some(Kind::Hash)
+            && let Some(holder) = self.live.iter().find(|it| it.holds(register))
+        {
+            return Some(holder);
+        }
+        self.leading()
+    }
+
     /// The expiry that the key was given.
     pub(crate) fn expiry(&self) -> Time {
         self.leading().map_or(NEVER, Record::expiry)

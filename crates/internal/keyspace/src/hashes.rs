@@ -1,14 +1,14 @@
 //! Commands for hashes. Each field is a register, so concurrent writes of different fields all stay.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use session::{AttributeKind, AttributeName, Edit};
+use session::{AttributeName, Edit};
 
 use crate::claims::WithoutTurn;
 use crate::counters::Counters;
 use crate::entry::{Entry, Registers};
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
-use crate::record::{NEVER, field_register, read_field, write_field};
+use crate::record::{NEVER, Record, field_register, read_field, write_field};
 use crate::writing::{Attempt, Restarts};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
@@ -124,24 +124,38 @@ impl<H: Host> Keyspace<H> {
                 entry = Box::pin(self.entry_to_write(key)).await?;
                 entry.expect(Kind::Hash)?;
             }
-            let clearing = |record| {
-                let counters = Counters::of(record);
-                writes.iter().flat_map(|it| counters.clear(it.name())).collect::<Vec<_>>()
-            };
+            for older in entry.live.iter().skip(1) {
+                Box::pin(self.replace_counts(older, writes)).await?;
+            }
             let record = entry.live.first();
-            let mut edits = clearing(record.or_else(|| entry.reusable(Kind::Hash)));
+            let counters = Counters::of(record.or_else(|| entry.reusable(Kind::Hash)));
+            let mut edits = Vec::from_iter(writes.iter().flat_map(|it| counters.clear(it.name())));
             edits.extend_from_slice(writes);
             if self.add((key, Kind::Hash), &entry, record, edits).await? == Attempt::Conflict {
                 return Ok(Attempt::Conflict);
             }
-            for older in entry.live.iter().skip(1) {
-                let edits = clearing(Some(older));
-                if !edits.is_empty() {
-                    Box::pin(self.edit(older, edits)).await?;
-                }
-            }
         }
         Ok(Attempt::Written)
+    }
+
+    /// Writes the fields that have counters in an older record to that record too. The same commit
+    /// clears these counters, so no read adds them to the new value.
+    async fn replace_counts(&self, older: &Record, writes: &[Edit]) -> Result<()> {
+        let counters = Counters::of([older]);
+        let mut edits = Vec::new();
+        for write in writes {
+            let clearing = counters.clear(write.name());
+            if !clearing.is_empty() {
+                edits.extend(clearing);
+                edits.push(write.clone());
+            }
+        }
+        if edits.is_empty() {
+            return Ok(());
+        }
+        self.edit(older, edits).await?;
+        // A deferred edit could get a later timestamp than the next write to the newest record.
+        self.confirm_edits().await
     }
 
     /// Removes fields, and returns how many existed.
@@ -151,7 +165,7 @@ impl<H: Host> Keyspace<H> {
             let entry = self.entry_to_change(key).await?;
             let mut left = entry.registers()?;
             let names = fields.iter().map(|field| field_register(field));
-            let removed: BTreeSet<AttributeName> =
+            let removed: Vec<AttributeName> =
                 names.filter(|it| left.remove(it).is_some()).collect();
             if !removed.is_empty() && claim.is_pending() {
                 claim.wait().await?;
@@ -167,18 +181,27 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    async fn remove_fields(&self, entry: &Entry, removed: &BTreeSet<AttributeName>) -> Result<()> {
-        for record in &entry.live {
-            let has =
-                |name: &&AttributeName| record.data.content(name).kind() != AttributeKind::Absent;
-            let held: Vec<&AttributeName> = removed.iter().filter(has).collect();
+    /// Removes these registers and their counters from every record. The oldest record comes first,
+    /// so that no read finds a value that a newer record has replaced.
+    pub(crate) async fn remove_fields(&self, entry: &Entry, names: &[AttributeName]) -> Result<()> {
+        for record in entry.live.iter().rev().chain(&entry.empty) {
             let counters = Counters::of([record]);
-            for names in held.chunks(FIELDS_AT_ONCE) {
-                let mut edits: Vec<Edit> = names.iter().flat_map(|it| counters.clear(it)).collect();
-                edits.extend(names.iter().map(|name| Edit::Remove((*name).clone())));
-                self.edit(record, edits).await?;
+            for names in names.chunks(FIELDS_AT_ONCE) {
+                let mut edits = Vec::new();
+                for name in names {
+                    edits.extend(counters.clear(name));
+                    if record.holds(name) {
+                        edits.push(Edit::Remove(name.clone()));
+                    }
+                }
+                if !edits.is_empty() {
+                    self.edit(record, edits).await?;
+                }
             }
         }
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

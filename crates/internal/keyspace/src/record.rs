@@ -15,7 +15,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EncodedValue, Time, Timestamp};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Time, Timestamp,
+};
 use sha2::{Digest as _, Sha256};
 
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
@@ -234,6 +236,11 @@ impl Record {
     /// When it expires, or its life is over.
     pub(crate) fn end(&self) -> Time {
         end_of(&self.data, self.role)
+    }
+
+    /// True if this register was written, and not removed since.
+    pub(crate) fn holds(&self, register: &AttributeName) -> bool {
+        self.data.content(register).kind() != AttributeKind::Absent
     }
 
     /// When this register was last written.
