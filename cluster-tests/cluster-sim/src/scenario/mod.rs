@@ -199,6 +199,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-busy-session", run: turns::busy_session },
     Scenario { name: "keys-one-client", run: turns::one_client },
     Scenario { name: "keys-long-script", run: turns::long_script },
+    Scenario { name: "keys-late-script", run: turns::late_script },
     Scenario { name: "keys-paused-owner", run: busy_keys::pauses },
     Scenario { name: "keys-pipelines", run: pipelines::same_on_all_nodes },
     Scenario { name: "keys-logout", run: busy_keys::logouts },

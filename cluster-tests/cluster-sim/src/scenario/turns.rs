@@ -1,6 +1,7 @@
 //! One node has most turns of a key of the Redis port. Each node takes that role, so in
 //! `primary-backup` it falls to a node without a copy of the key, and to one without its lease.
 
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -9,7 +10,7 @@ use test_support::wait::{IsOver, in_background};
 use tokio::time::Instant;
 
 use super::SECOND;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, HEALS_WITHIN};
 use crate::network::Link;
 use crate::port::{Answer, Request};
 
@@ -89,6 +90,44 @@ pub(super) fn long_script(cluster: &Cluster) -> Result<()> {
     let answers = send(cluster, key, cluster.any_running(), &[once(script), rival])?;
     ensure!(answers[0][0].time > 4 * SECOND, "the script is too short");
     ensure!(answers[0][0].reply == Reply::Integer(1), "a transaction has run during the script");
+    Ok(())
+}
+
+/// A node pauses for longer than a lease lasts, at each step of a script that creates a counter.
+/// Another node counts meanwhile. The late script must count too, or fail.
+// Tests rule silent-holder-loses-lease (Q3).
+pub(super) fn late_script(cluster: &Cluster) -> Result<()> {
+    const KEYS: u32 = 30;
+    const SCRIPTS: [&str; 2] = [
+        "EVAL return_redis.call('INCR',KEYS[1]) 1 @",
+        "EVAL redis.call('INCR',KEYS[1])_return_redis.call('EXPIRE',KEYS[1],900) 1 @",
+    ];
+    let round_trip = 10 * MILLISECOND;
+    let first_key = form(cluster, round_trip)?;
+    let paused = cluster.any_running();
+    let machine = cluster.process(paused)?.machine;
+    let step = round_trip / 3;
+    let count_twice = |number: usize, _: IsOver<'_>| {
+        let key = first_key + number as u64;
+        let script = SCRIPTS[number % 2];
+        let client = |offset: usize, _: IsOver<'_>| {
+            let start = [number as u32 * step, 4 * SECOND][offset];
+            send(cluster, key, paused + offset, &[vec![(start, script.to_owned())]])
+        };
+        in_background(2, client, || ()).0.iter().flatten().count()
+    };
+    let (successes, ()) = in_background(KEYS as usize, count_twice, || {
+        sleep(KEYS * step);
+        machine.pause(6 * SECOND);
+    });
+    cluster.await_health(HEALS_WITHIN)?;
+    tracing::info!("scripts that have succeeded, by key: {successes:?}");
+    ensure!(successes.contains(&2) && !successes.contains(&0), "scripts fail without a pause");
+    for (key, least) in (first_key..).zip(successes) {
+        let count = send(cluster, key, paused, &[once("GET @")])?[0][0].reply.to_string();
+        let is_right = count.parse().is_ok_and(|count| (least..=2).contains(&count));
+        ensure!(is_right, "{least} scripts have succeeded, and the count is {count}");
+    }
     Ok(())
 }
 

@@ -99,10 +99,14 @@ impl<H: Host> Keyspace<H> {
     /// their record ends. So the write of a session waits, and so does an edit that races an expiry.
     pub(crate) fn may_defer(&self, record: &Record, edits: &[Edit]) -> bool {
         let Some(command) = &self.scope.command else { return false };
+        let sets_expiry = edits.iter().any(|edit| edit.name().as_str() == EXPIRES_AT);
+        if sets_expiry && self.expires_with_script(record) {
+            return false;
+        }
         let expires_soon = record.end() <= self.host().cluster_time().plus(SKEW_MS_MAX);
         let user = record.data.header.user.as_ref();
         let is_safe = if command.turns().iter().any(|hash| Some(&hash.0) == user) {
-            !expires_soon || edits.iter().all(|edit| edit.name().as_str() != EXPIRES_AT)
+            !expires_soon || !sets_expiry
         } else {
             !expires_soon && matches!(record.role, Role::Data(Kind::Set | Kind::SortedSet))
         };

@@ -43,12 +43,14 @@ impl Entry {
             .sort_unstable_by_key(|it| (it.role == Role::Marker, Reverse(it.data.header.created)));
         let markers = records.iter().filter(|it| it.role == Role::Marker);
         let blocked_until = markers.map(Record::end).max().unwrap_or_default();
-        // An earlier string must not appear again when the one that replaced it expires.
-        let has_string_expired = latest_string(&records).is_some_and(|it| it.end() <= now);
+        let string_end = latest_string(&records).map_or(NEVER, Record::end);
         let mut entry = Self { is_write_blocked: now < blocked_until, now, ..Self::default() };
         for record in records {
-            let is_expired = record.end() <= now
-                || (has_string_expired && record.role == Role::Data(Kind::String));
+            // An earlier string must not appear again when the one that replaced it expires. A record
+            // that was created after `string_end` has begun the key anew.
+            let shares_string_end =
+                record.role == Role::Data(Kind::String) && record.created() < string_end;
+            let is_expired = record.end() <= now || (shares_string_end && string_end <= now);
             let is_empty = record::is_empty(&record.data, record.role);
             match record.role {
                 Role::Marker if !is_expired => {}

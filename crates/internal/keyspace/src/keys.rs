@@ -80,7 +80,7 @@ impl<H: Host> Keyspace<H> {
                 && entry.live.iter().all(|record| record.expiry() == after)
             {
                 // An earlier write of this transaction has stored the expiry.
-                self.forget_provisional(key);
+                self.forget_provisional(key)?;
                 return Ok(true);
             }
             if excludes_rivals && claim.is_pending() {
@@ -178,7 +178,7 @@ impl<H: Host> Keyspace<H> {
         let stored = self.expiry_to_store(key, entry, expiry);
         let attempt = self.write_expiry_time(entry, stored).await?;
         if attempt == Attempt::Written && expiry != NEVER {
-            self.forget_provisional(key);
+            self.forget_provisional(key)?;
         }
         Ok(attempt)
     }

@@ -6,7 +6,8 @@
 //!
 //! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
 //! expire with its turns, so after a crash the next script finds none of them. At its end, the
-//! script removes the provisional expiries that are left.
+//! script removes the provisional expiries that are left. It fails unless the owners learn of that in
+//! time, because another node may otherwise have ended a key with the script's writes in it.
 //!
 //! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
 //! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
@@ -15,13 +16,12 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use parking_lot::MutexGuard;
-use session::Time;
+use session::{SKEW_MS_MAX, Time};
 
 use crate::entry::Entry;
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
 use crate::reading::Needs;
-use crate::record::NEVER;
-use crate::writing::Attempt;
+use crate::record::{NEVER, Record};
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// A database and a name.
@@ -138,10 +138,20 @@ impl<H: Host> Keyspace<H> {
         self.expiry_to_store(key, entry, self.expiry_of(key, entry))
     }
 
-    /// Saves the read at the end of a script, for a key that has a real expiry by now.
-    pub(crate) fn forget_provisional(&self, key: Key<'_>) {
-        if let Some(mut provisional) = self.provisional() {
-            provisional.given.remove(&name_of(key));
+    /// True if a script has given this record its expiry, and has yet to replace that expiry.
+    pub(crate) fn expires_with_script(&self, record: &Record) -> bool {
+        let Some(provisional) = self.provisional() else { return false };
+        provisional.of_new_keys.is_some()
+            && provisional.given.values().any(|given| given.time == record.expiry())
+    }
+
+    /// Call it when a key has got a real expiry. That saves the read at the end of a script. Fails if
+    /// the script was too late.
+    pub(crate) fn forget_provisional(&self, key: Key<'_>) -> Result<()> {
+        let Some(mut provisional) = self.provisional() else { return Ok(()) };
+        match provisional.given.remove(&name_of(key)) {
+            Some(given) if provisional.of_new_keys.is_some() => self.check_replaced_in_time(given),
+            Some(_) | None => Ok(()),
         }
     }
 
@@ -198,49 +208,42 @@ impl<H: Host> Keyspace<H> {
 
     async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
         let entry = self.provisional_part(key, given).await?;
-        self.replace_provisional(&entry, given, until).await?;
-        self.forget_provisional(key);
+        self.write_expiry_time(&entry, until).await?;
+        let in_time = self.forget_provisional(key);
         if entry.exists()
             && let Some(mut provisional) = self.provisional()
         {
             provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
         }
-        Ok(())
+        in_time
     }
 
     async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
         let entry = self.provisional_part(key, given).await?;
-        if !entry.exists() {
-            return Ok(());
+        if entry.exists() {
+            self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
         }
-        self.replace_provisional(&entry, given, outer.expiry_to_store(key, &entry, NEVER)).await
+        self.check_replaced_in_time(given)
     }
 
-    /// The records of a key that still have this provisional expiry.
+    /// The records of a key that still have this provisional expiry. Fails if that time has passed,
+    /// which the stopped clock of the script does not show.
     async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
         let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
-        if !entry.exists() {
-            self.check_not_expired(given)?;
+        if given.time <= self.host().cluster_time() {
+            return Err(KeyspaceError::Unavailable);
         }
         entry.live.retain(|record| record.expiry() == given.time);
         Ok(entry)
     }
 
-    async fn replace_provisional(&self, entry: &Entry, given: GivenExpiry, by: Time) -> Result<()> {
-        if self.write_expiry_time(entry, by).await? == Attempt::Conflict {
-            self.check_not_expired(given)?;
+    /// Call it when the owners have the expiry that replaces `given`. Fails if the clock of any node
+    /// may have reached `given`: that node may have ended the key, and an end wins over each edit.
+    fn check_replaced_in_time(&self, given: GivenExpiry) -> Result<()> {
+        if given.time <= self.host().cluster_time().plus(SKEW_MS_MAX) {
+            return Err(KeyspaceError::Unavailable);
         }
         Ok(())
-    }
-
-    /// For a key that is gone. Before its provisional expiry, a command has deleted it. Afterwards
-    /// the script may have been too slow, and must not report that its writes have taken effect.
-    fn check_not_expired(&self, given: GivenExpiry) -> Result<()> {
-        if self.host().cluster_time() < given.time {
-            Ok(())
-        } else {
-            Err(KeyspaceError::Unavailable)
-        }
     }
 
     fn given_expiries(&self) -> BTreeMap<Name, GivenExpiry> {

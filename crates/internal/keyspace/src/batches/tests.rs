@@ -4,6 +4,9 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use session::SKEW_MS_MAX;
+
 use super::*;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, KeyspaceError, ScoreIf, Ttl};
@@ -162,6 +165,40 @@ async fn a_long_script_keeps_its_new_keys_or_learns_that_they_are_gone() {
     host.advance_clock(LEASE);
     assert_eq!(keys.delete(KEY).await, Ok(false));
     assert_eq!(batch.finish().await, Err(KeyspaceError::Unavailable));
+}
+
+#[tokio::test]
+async fn a_late_script_fails_although_another_node_has_created_its_counter_anew() {
+    for sets_expiry in [false, true] {
+        let host = TestHost::new();
+        let keys = host.keyspace();
+        let batch = script(&keys).await;
+        batch.keys().add_integer(KEY, None, 1).await.unwrap();
+        host.advance_clock(LEASE);
+        assert_eq!(keys.add_integer(KEY, None, 1).await, Ok(1));
+        let outcome = match sets_expiry {
+            true => batch.keys().expire(KEY, HOUR, ExpireIf::default()).await.map(drop),
+            false => batch.finish().await,
+        };
+        assert_eq!(outcome, Err(KeyspaceError::Unavailable));
+    }
+}
+
+#[tokio::test]
+async fn a_script_fails_unless_the_owners_keep_its_new_key_before_any_clock_ends_it() {
+    let limit_ms = LEASE_MS - SKEW_MS_MAX;
+    for (delay_ms, outcome) in [(limit_ms - 1, Ok(())), (limit_ms, Err(KeyspaceError::Unavailable))]
+    {
+        let host = TestHost::new();
+        let batch = script(&host.keyspace().for_command(Instant::now(), true)).await;
+        batch.keys().add_integer(KEY, None, 1).await.unwrap();
+        let held_back = host.acknowledgements.lock().await;
+        let mut finish = Box::pin(batch.finish());
+        assert_eq!(finish.as_mut().now_or_never(), None);
+        host.advance_clock(Duration::from_millis(delay_ms));
+        drop(held_back);
+        assert_eq!(finish.await, outcome);
+    }
 }
 
 #[tokio::test]

@@ -74,6 +74,15 @@ fn the_string_that_was_written_last_counts_with_its_expiry() {
 }
 
 #[test]
+fn an_expired_counter_that_arrives_late_spares_the_next_one() {
+    let one = counters::add(None, &VALUE, 1.into()).unwrap();
+    let counter = |ms, expiry| record(Role::Data(Kind::String), ms, expiry, &one);
+    let expired = counter(10, Time(100));
+    assert_eq!(at(200, &[&expired, &counter(100, NEVER)]).string(), Ok(Some(&b"1"[..])));
+    assert!(!at(200, &[&expired, &counter(99, NEVER)]).exists());
+}
+
+#[test]
 fn hashes_merge_by_field_and_hide_an_older_kind() {
     let long = [0xff; 200];
     let hash = |ms, edits: &[Edit]| record(Role::Data(Kind::Hash), ms, NEVER, edits);
