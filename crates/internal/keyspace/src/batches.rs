@@ -96,7 +96,11 @@ impl<H: Host> Batch<H> {
     /// Renews the turns if that is due. Call it before each command. False if another node may have
     /// one of them by now.
     pub async fn keep_turns(&mut self) -> bool {
-        !join_all(self.turns.0.iter_mut().map(Turn::keep)).await.contains(&false)
+        let is_lost = join_all(self.turns.0.iter_mut().map(Turn::keep)).await.contains(&false);
+        if is_lost {
+            tracing::debug!("a running script or transaction has lost its lease");
+        }
+        !is_lost
     }
 
     /// Makes the new keys of a script last as long as its turns. Call it after

@@ -106,6 +106,8 @@ impl<H: Host> Claim<'_, H> {
             Ok(Err(_)) | Err(_) => self.keys.miss_turn(),
         };
         self.state = ClaimState::Decided(None);
+        let proceeds = self.without_turn == WithoutTurn::Proceed;
+        tracing::debug!(proceeds, "a command has missed the lease of its key");
         match self.without_turn {
             WithoutTurn::Proceed => Ok(()),
             WithoutTurn::Fail => Err(error),

@@ -1,4 +1,32 @@
-//! What the records of one name mean together. Concurrent creations leave several.
+//! What the records of one key mean together.
+//!
+//! A key is stored in *records*, each of them a replicated session with a random id. A node that finds
+//! no record creates one without asking the others. So concurrent first writes leave several records,
+//! and nothing merges those. An [`Entry`] makes one value of them at each read.
+//!
+//! A record holds data of one [`Kind`], or is a *marker*: the deletion of a name in `resp.final` leaves
+//! one, which blocks writes until it expires. The *newest* record was created last. The *latest* string
+//! or field was written last, in whichever record. [`Entry::new`] gives each record with data the first
+//! of these states that fits:
+//!
+//! 1. `dead`, if it was created before the expiry of a marker, even of a marker that has expired.
+//! 2. `dead`, if it has expired. Each record has an expiry of its own, but the latest string takes all
+//!    strings with it that were created before its expiry.
+//! 3. `empty`, if it is a hash without fields, or a set or sorted set without members.
+//! 4. `live`, if it has the kind of the newest record that is left; otherwise `dead`.
+//!
+//! Only `live` records make up the value. A set has the members of all of them. A string or a field is
+//! its latest write plus its *counters* in all of them, which hold what `INCR` or `HINCRBY` has added.
+//! The key reports the expiry of its [`leading`](Entry::leading) record.
+//!
+//! Invariant: the value follows from the records and the time alone, so nodes with the same records
+//! agree. In return, a write must not uncover what an entry hides. It first ends the `dead` records,
+//! and it removes a field, a member or a count from every record.
+//!
+//! Example: `HSET h a 1` creates the record R1, while `HSET h a 2 b 7` on another node creates R2 a
+//! moment later. Both are `live`, and `a` is 2. `HINCRBY h a 5` adds to a counter in R2, the newest record
+//! with that field, so `a` is 7. `HDEL h a` removes `a` from both records, and the counter from R2. R1 is
+//! now `empty`, and the hash has only `b`.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -22,7 +50,8 @@ pub(crate) struct Entry {
     pub(crate) live: Vec<Record>,
     /// Hashes without fields and sets without members. An addition may be on its way to them.
     pub(crate) empty: Vec<Record>,
-    /// Records that will never count again. Markers come last: they must end last.
+    /// Records that will never count again. Expired markers come last: a marker must outlast the
+    /// records that it hides.
     pub(crate) dead: Vec<Record>,
     /// True if the name is final and was deleted.
     pub(crate) is_write_blocked: bool,
@@ -99,7 +128,7 @@ impl Entry {
         if self.kind().is_none_or(|it| it == kind) { Ok(()) } else { Err(KeyspaceError::WrongType) }
     }
 
-    /// The record whose expiry is the key's.
+    /// The `live` record whose expiry the key reports: the latest string, or else the newest record.
     pub(crate) fn leading(&self) -> Option<&Record> {
         latest_string(&self.live).or_else(|| self.live.first())
     }
@@ -172,7 +201,8 @@ impl Entry {
     }
 }
 
-/// Of the records with a string, the one that was written last.
+/// Of the records with a string, the one that was written last. A record that `INCR` has created
+/// counts as never written; if there are only such records, it is the last one in `records`.
 fn latest_string(records: &[Record]) -> Option<&Record> {
     let strings = records.iter().filter(|it| it.role == Role::Data(Kind::String));
     strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))

@@ -1,9 +1,31 @@
-//! Passes the [turns](crate::turns) of a key from node to node. A *lease* is a record that is created
-//! as by `SET NX`, and that expires if its holder crashes.
+//! Passes the [turns](crate::turns) of a key from node to node.
 //!
-//! A node that waits *signs* the record of the present lease with the time since which it waits. The
-//! holder then ends its lease early, and the node with the earliest time takes the next one. Exclusion
-//! does not depend on signatures, and nodes of release 0.3.1 neither write nor read them.
+//! The scripts of one key must run one at a time in the whole cluster, but a cluster-wide lock for each
+//! script would cost round trips. So a node locks the key once for many scripts. It must neither starve
+//! the other nodes, nor block them when it crashes. Rules Q1 to Q3 in `docs/internals/protocol.md`
+//! give the conditions and the times. "Script" stands for any command that takes a turn.
+//!
+//! - A *lease* is that lock: a record under a name of its own, created as by `SET NX`. It expires
+//!   [`LEASE_MS`] (3 s) after its creation or last renewal. The node that has created it is its *holder*.
+//! - The holder *shares* the lease: it gives a *turn* to one of its scripts after the other, as long as
+//!   [`may_share`](Keyspace::may_share) allows. It ends the lease then, or when no script is left.
+//! - A waiting node *signs* each lease that it finds: it inserts the time at which its script arrived.
+//!   A signed lease is *wanted*, and the node with the earliest signature is *next*.
+//! - A holder that ends its lease for other nodes *yields*. Like any node that is not next, it leaves
+//!   the lease free for a while before it tries to create one.
+//! - A waiting node *takes over* if it ends the lease of a silent holder before the expiry. It does so
+//!   only for a command that tolerates a second turn (`Scope::takes_over`), such as `DEL` or `INCR`, and
+//!   never for Lua or `GETDEL`.
+//! - A script *misses* its turn if its time runs out before its node has the lease.
+//!
+//! Invariant: while all nodes answer and none joins or leaves, a key has at most one lease (rule D14),
+//! and the owners of the key have every write under a lease before that lease ends (rule Q4).
+//! Signatures only decide who tries first; nodes of release 0.3.1 neither write nor read them.
+//!
+//! Example: node A holds the lease, and its scripts keep coming. Scripts arrive on B at 10 ms and on C at
+//! 12 ms, and both nodes sign. A still serves the scripts that arrived within `open_for` after
+//! `Lease::taken`, and yields. B is next and creates its lease at once. C signs that lease with 12 ms
+//! again, and A with the arrival of its first unserved script, say 15 ms. So C follows B, and A follows C.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -16,6 +38,7 @@ use protocol::limits::STALLED_MS;
 use session::reserved::RECORD_IDENTITY;
 use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
 
 use crate::entry::Entry;
 use crate::limits::{
@@ -29,16 +52,22 @@ use crate::snapshots::SharedSnapshot;
 use crate::writing::{Creation, NewRecord, editing};
 use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
 
+/// How the name of a lease begins. The hash of its key follows.
+pub(crate) const LEASE_PREFIX: &str = "turn:";
+
+/// A lease that this node holds.
 pub(crate) struct Lease {
     pub(crate) record: RecordId,
     pub(crate) version: VersionVector,
-    /// When its creation was confirmed.
+    /// When the creation of `record` was confirmed.
     taken: Instant,
-    /// When its expiry was last computed.
+    /// When `expiry` was last computed.
     pub(crate) renewed: Instant,
     pub(crate) expiry: Time,
-    /// True if another node had the lease before. A node without a copy sees no signatures.
+    /// True if this node found another lease while it waited. A holder without a copy of `record` sees
+    /// no signatures, and then assumes that its lease is wanted.
     pub(crate) has_waited: bool,
+    /// The fetched key, on a holder without a copy of the key (rule Q5).
     pub(crate) snapshot: Option<SharedSnapshot>,
 }
 
@@ -46,7 +75,8 @@ pub(crate) struct Lease {
 pub(crate) type YieldedLeases = Mutex<BTreeMap<KeyHash, (RecordId, Instant)>>;
 
 impl<H: Host> Keyspace<H> {
-    /// While other nodes wait, a lease serves little more than the scripts that have waited for it.
+    /// True if the script of this handle may have a turn under `lease`. A wanted lease serves only the
+    /// scripts that have arrived before `open_for` was over.
     // Rule lease-passes-on (Q2).
     pub(crate) fn may_share(&self, lease: &Lease) -> bool {
         let open_for = match (lease.has_waited, &lease.snapshot) {
@@ -78,7 +108,8 @@ impl<H: Host> Keyspace<H> {
         }) == Some(true)
     }
 
-    /// Nothing waits for the end. Call it when every write under the lease has reached the owners.
+    /// Ends `lease.record` without waiting for its owners. Call it when every write under `lease` has
+    /// reached the owners of the key.
     pub(crate) fn end_lease(&self, hash: &KeyHash, lease: &Lease, yields: bool) {
         self.close_snapshot(hash);
         if yields {
@@ -87,8 +118,8 @@ impl<H: Host> Keyspace<H> {
         self.start_ending_id(lease.record, lease.version.clone());
     }
 
-    /// Lets a node go first that has waited longer, and any node after this one has yielded, unless
-    /// that node leaves the lease free. `None` if there is no memory for a lease.
+    /// Tries to create the lease for as long as `is_wanted` says that the script still waits. `None` if
+    /// there is no memory for a lease.
     // Rule lease-passes-on (Q2).
     pub(crate) async fn wait_for_lease(
         &self,
@@ -98,12 +129,13 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<Option<Lease>> {
         let mut keys = self.plain();
         keys.scope.skips_backups = skips_backups;
-        let name = format!("turn:{}", hash.as_str());
+        let name = format!("{LEASE_PREFIX}{}", hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };
         let waited_ms = self.arrived().elapsed().as_millis() as u64;
         let signature = self.host().cluster_time().minus(waited_ms).0.to_be_bytes();
         let left_free_for =
             (LEFT_FREE_ATTEMPTS * (self.lease_creation_time() + LEASE_POLL_MAX)).min(LEFT_FREE_MAX);
+        // `present` is the lease that this node has seen last, from `first_seen` until `last_seen`.
         let (mut present, yielded_at) = self.inner.yielded.lock().remove(hash).unzip();
         let mut is_next = present.is_none();
         let mut has_waited = false;
@@ -124,7 +156,7 @@ impl<H: Host> Keyspace<H> {
             match taken {
                 Ok(Some(lease)) => return Ok(Some(lease)),
                 Ok(None) => {}
-                // If the record exists in spite of the error, it expires.
+                // If `try_lease` has created a lease in spite of the error, `may_end` finds that lease.
                 Err(KeyspaceError::Unavailable) => has_failed = true,
                 Err(KeyspaceError::Full) if entry.as_ref().is_ok_and(Entry::exists) => {}
                 Err(KeyspaceError::Full) => return Ok(None),
@@ -154,6 +186,9 @@ impl<H: Host> Keyspace<H> {
                     next_probe = last_seen + LEASE_PROBED_EVERY;
                     self.probe_owners(hash, present);
                     if self.may_end(other, first_seen) {
+                        let is_own =
+                            self.host().is_own_process(other.data.header.created.incarnation);
+                        debug!(is_own, seen_for = ?first_seen.elapsed(), "taking over a lease");
                         self.start_ending(other);
                     }
                 }
@@ -165,7 +200,8 @@ impl<H: Host> Keyspace<H> {
         Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
     }
 
-    /// A lease of this node is left over: its creation seemed to fail, or its end was lost.
+    /// True if this node may take `lease` over. A lease of its own process is left over: `try_lease` has
+    /// seemed to fail, or the commit of `end_lease` was lost.
     // Rule silent-holder-loses-lease (Q3).
     fn may_end(&self, lease: &Record, first_seen: Instant) -> bool {
         let holder = lease.data.header.created.incarnation;

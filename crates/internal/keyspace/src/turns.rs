@@ -68,7 +68,12 @@ impl<H: Host> Keyspace<H> {
     /// is reserved for leases is full, the turn excludes only the scripts of this node: a script must
     /// still be able to release a lock.
     pub(crate) async fn take_turn_until(&self, key: Key<'_>, until: Instant) -> Result<Turn<H>> {
-        self.wait_for_turn(self.queue_of(key), until, || true).await
+        let turn = self.wait_for_turn(self.queue_of(key), until, || true).await;
+        if turn.is_err() {
+            let is_busy = self.has_missed_turn();
+            tracing::debug!(is_busy, "a script or transaction has missed the lease of its key");
+        }
+        turn
     }
 
     /// Takes the turn in a task, so that the caller can stop waiting at any time. The task then asks

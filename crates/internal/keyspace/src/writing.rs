@@ -9,6 +9,7 @@ use session::{AttributeName, Edit, EndReason, SKEW_MS_MAX, Time, VersionVector};
 use tokio::time::Instant;
 
 use crate::entry::Entry;
+use crate::leases::LEASE_PREFIX;
 use crate::limits::{
     COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, NAME_BYTES_MAX,
     PAUSE_MAX, PAUSE_MIN,
@@ -92,6 +93,9 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn purge(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
         self.end_all(&std::mem::take(&mut entry.dead), EXPIRED).await?;
         if std::mem::take(&mut entry.has_expired) {
+            if key.database == DATABASES && key.name.starts_with(LEASE_PREFIX.as_bytes()) {
+                tracing::debug!("ended a lease that has expired");
+            }
             count(&self.inner.expired);
             self.announce("expired", key);
         }
