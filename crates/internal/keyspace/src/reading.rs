@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
 use session::Slot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::entry::Entry;
 use crate::limits::{LOOKUP_RETRY_INTERVAL, SCAN_SLOTS_MAX};
@@ -133,7 +133,16 @@ impl<H: Host> Keyspace<H> {
             self.expect_expiry_of(key, &entry);
             return Ok(Lookup { entry, is_certain: true });
         }
-        let local = self.read_local_key(&hash, |local| Some(FoundRecords::among(local, |_| true)));
+        let mut may_have_missed = false;
+        let mut local = self.read_local_key(&hash, |local| {
+            let found = FoundRecords::among(local, |_| true);
+            may_have_missed =
+                found.records.is_empty() && !found.may_lack && local.may_have_missed();
+            Some(found)
+        });
+        if may_have_missed {
+            local = Box::pin(self.fetch_missed(key.database, &hash)).await;
+        }
         let mut found = match local {
             Some(found) if found.meets(needs) => found,
             Some(_) | None => {
@@ -145,6 +154,19 @@ impl<H: Host> Keyspace<H> {
         let entry = Entry::new(found.records, self.now());
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
+    }
+
+    /// Asks the other owners for a key that this node lacks. Without their answer, the own records
+    /// count, early enough that the command does not fail.
+    // Rule ask-after-silence (N6).
+    async fn fetch_missed(&self, database: u8, hash: &KeyHash) -> Option<FoundRecords> {
+        let fetch = self.fetch_once(database, hash.record_ids());
+        // A command may look up several times.
+        let until = self.arrived() + self.inner.settings.wait_max / 2;
+        if let Ok(Ok(found)) = timeout_at(until, fetch).await {
+            return Some(found);
+        }
+        self.read_local_key(hash, |local| Some(FoundRecords::among(local, |_| true)))
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,

@@ -123,6 +123,11 @@ impl<H: Host> LocalRecords<'_, H> {
         self.node.expects_sessions(*self.ids.start(), self.host.local_time())
     }
 
+    /// True if other owners may have records from a time in which this node heard from no peer.
+    pub(crate) fn may_have_missed(&self) -> bool {
+        self.node.may_have_missed_sessions(*self.ids.start(), self.host.local_time())
+    }
+
     /// True if a record continues a key that was deleted. It does not count, and the sweep ends it.
     pub(crate) fn continues_deleted(&self, data: &RecordData) -> bool {
         let Some(predecessor) = record::predecessor(data) else { return false };

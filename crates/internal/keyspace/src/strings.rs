@@ -33,7 +33,7 @@ impl<'a> LocalString<'a> {
             {
                 Self::OnlyRecord(id, data)
             }
-            (None, _) if !local.may_lack() => Self::Absent,
+            (None, _) if !local.may_lack() && !local.may_have_missed() => Self::Absent,
             (Some(_) | None, _) => Self::Unknown,
         }
     }

@@ -31,7 +31,7 @@ pub(crate) struct TestHost {
     pub(crate) has_copies: bool,
     /// The number of edits in each commit for which a command has waited.
     pub(crate) commits: Arc<Mutex<Vec<usize>>>,
-    /// How often a handle without copies has fetched records.
+    /// How often a handle has fetched records.
     pub(crate) fetches: Arc<Mutex<usize>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
@@ -68,6 +68,21 @@ impl TestHost {
             fetches: Arc::default(),
             acknowledgements: Arc::default(),
         }
+    }
+
+    /// A node that has just resumed from a pause. Its only peer never answers.
+    pub(crate) fn after_pause() -> Self {
+        let host = Self::new();
+        host.with_node(|node, now| {
+            let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
+            view.started(&"a".into(), node.incarnation());
+            view.started(&"b".into(), Incarnation::of_start(now, 1));
+            *node = Node::new(Options::new(node.incarnation(), "a".into()), view, now);
+            node.handle_heartbeat(now);
+        });
+        host.advance_clock(Duration::from_secs(3));
+        host.with_node(Node::handle_tick);
+        host
     }
 
     /// Starts a keyspace without final names.
@@ -164,8 +179,11 @@ impl Host for TestHost {
     }
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
-        assert!(!self.has_copies, "this node has all copies");
         *self.fetches.lock() += 1;
+        if self.with_node(|node, now| node.may_have_missed_sessions(range.first, now)) {
+            return std::future::pending().await;
+        }
+        assert!(!self.has_copies, "this node has all copies");
         self.with_node(|node, now| {
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
             loop {

@@ -94,3 +94,16 @@ async fn a_final_name_is_not_overwritten_directly_after_its_deletion() {
         assert!(keys.overwriting(key, b"bob", Expiry::Never).is_none());
     }
 }
+
+/// Tests rule ask-after-silence (N6).
+#[tokio::test]
+async fn after_a_pause_a_miss_asks_the_peers_and_needs_no_answer() {
+    let keys = TestHost::after_pause().keyspace();
+    assert_eq!(keys.get_local(KEY, |_| ()), None);
+    assert_eq!(keys.get(KEY).await, Ok(None));
+    assert_eq!(*keys.host().fetches.lock(), 1);
+    set(&keys).await;
+    *keys.host().fetches.lock() = 0;
+    assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
+    assert_eq!(*keys.host().fetches.lock(), 0, "a hit asks nobody");
+}

@@ -2,16 +2,20 @@
 //! process is authoritative.
 
 mod catch_up;
+mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use session::{HybridTime, Incarnation, SessionKey, Slot, Time};
 
-use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS};
+use crate::limits::{
+    EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS, STALLED_MS,
+};
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
 use crate::options::Options;
 use catch_up::CatchUp;
+use silence::Silence;
 
 /// The cluster as one shard sees it during one membership of its process.
 #[derive(Clone, Hash)]
@@ -32,6 +36,8 @@ pub(crate) struct Cluster {
     connected: BTreeSet<Incarnation>,
     /// When `connected` or the view last changed.
     links_changed: Time,
+    /// `None` without peers, and until their first heartbeat.
+    silence: Option<Silence>,
     /// Generation and epoch of the last later view that was reported, and when.
     behind: Option<((u64, u64), Time)>,
     catch_up: CatchUp,
@@ -81,6 +87,7 @@ impl Cluster {
             peers: BTreeMap::new(),
             connected: BTreeSet::new(),
             links_changed: now,
+            silence: None,
             behind: None,
             catch_up: CatchUp::new(now, others, options.slots()),
             sources: BTreeSet::new(),
@@ -121,6 +128,9 @@ impl Cluster {
                 last_received: None,
                 probed: None,
             });
+        }
+        if self.peers.is_empty() {
+            self.silence = None;
         }
         // Two generations may continue the same layouts in different ways, so the epoch of a
         // comparison in one says nothing about the other. Rule sealed-comparison (V6).
@@ -200,6 +210,18 @@ impl Cluster {
         self.links_changed = now;
         if let Some(peer) = self.peers.get_mut(&process) {
             peer.silent_since = (!reachable).then_some(now);
+        }
+    }
+
+    pub(crate) fn handle_heartbeat(&mut self, now: Time) {
+        if !self.peers.is_empty() {
+            self.silence.get_or_insert(Silence::new(now)).handle_heartbeat(now);
+        }
+    }
+
+    pub(crate) const fn handle_tick(&mut self, now: Time) {
+        if let Some(silence) = &mut self.silence {
+            silence.handle_tick(now);
         }
     }
 
@@ -350,6 +372,24 @@ impl Cluster {
     pub(crate) fn reachable_newcomers(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let newcomers = self.placement.newcomers().iter().copied();
         newcomers.filter(|newcomer| self.is_reachable(*newcomer))
+    }
+
+    /// For how many milliseconds a request without a token waits for the other owners before it is
+    /// told that there is no such session. 0 unless this owner may have missed the session.
+    // Rule ask-after-silence (N6).
+    pub(crate) fn wait_after_silence_ms(&self, key: SessionKey, now: Time) -> u64 {
+        let Some(silence) = &self.silence else { return 0 };
+        if !self.is_authoritative_for(key) {
+            return 0;
+        }
+        let mut owners = self.placement.owners(key.slot());
+        if silence.has_just_ended(now) && owners.any(|owner| owner != self.local) {
+            RECONNECT_GRACE_MS
+        } else if silence.is_ongoing(now) && owners.any(|owner| self.is_reachable(owner)) {
+            STALLED_MS
+        } else {
+            0
+        }
     }
 
     // --- catching up ---

@@ -46,7 +46,7 @@ const QUIET_PEERS_MIN: usize = 3;
 
 /// A longer pause between two heartbeats, in milliseconds, means that one was lost. Both ends may
 /// be off by a tick.
-const HEARTBEAT_LATE_MS: u64 = 2 * (HEARTBEAT_MS - TICK_MS);
+pub(crate) const HEARTBEAT_LATE_MS: u64 = 2 * (HEARTBEAT_MS - TICK_MS);
 
 /// The timeout of a peer with irregular heartbeats grows up to this factor. That is twelve
 /// heartbeats, of which one arrives even if one in five is lost.

@@ -86,6 +86,13 @@ impl Node {
                 .is_some()
     }
 
+    /// True if the other owners of the slot of `key` may have sessions from a time in which this
+    /// node heard from no peer.
+    #[must_use]
+    pub fn may_have_missed_sessions(&self, key: SessionKey, now: Time) -> bool {
+        self.cluster.wait_after_silence_ms(key, now) > 0
+    }
+
     /// Memory pressure of this node.
     // Rule memory-pressure (M1).
     #[must_use]

@@ -176,6 +176,11 @@ impl Node {
         self.handle_tick(now);
     }
 
+    /// A heartbeat of any peer arrived. This causes no output, and needs no tick.
+    pub fn handle_heartbeat(&mut self, now: Time) {
+        self.cluster.handle_heartbeat(now);
+    }
+
     /// The transport has measured the round trip to a peer, in milliseconds.
     // Rule ack-level (C1).
     pub fn handle_round_trip(&mut self, peer: Incarnation, round_trip_ms: u64) {
@@ -275,6 +280,7 @@ impl Node {
         if !self.is_member() {
             return self.expire_requests(now);
         }
+        self.cluster.handle_tick(now);
         self.tick_handoff(now);
         self.tick_outbox(now);
         self.tick_repair(now);

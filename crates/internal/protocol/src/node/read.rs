@@ -9,7 +9,7 @@ use session::{
 use super::Node;
 use super::forward::PROBE;
 use crate::event::{Event, OpenOutcome, Ticket};
-use crate::limits::RANGE_PAGE_SESSIONS_MAX;
+use crate::limits::{PENDING_READS_MAX, RANGE_PAGE_SESSIONS_MAX};
 use crate::message::{Lane, Lifecycle, Message};
 use crate::range::{KeyRange, RangePage};
 use crate::read::{PendingRead, Purpose, ReadContext, ReadResult, first_page};
@@ -53,7 +53,14 @@ impl Node {
         if let Some(opened) = self.read_context().open_locally(key, &required, may_expire, time) {
             let opened = self.read_context().unless_uncertain(opened, may_expire, now);
             // The clock is compared in a moment, so the read waits for that.
-            if !matches!(opened, OpenOutcome::Unavailable(UnavailableReason::UncheckedClock)) {
+            let awaits_clock =
+                matches!(opened, OpenOutcome::Unavailable(UnavailableReason::UncheckedClock));
+            // Rule ask-after-silence (N6): a miss that cannot wait is no error.
+            let awaits_owners = matches!(opened, OpenOutcome::NotFound)
+                && may_expire.is_none()
+                && self.may_have_missed_sessions(key, now)
+                && self.pending_reads.len() < PENDING_READS_MAX;
+            if !awaits_clock && !awaits_owners {
                 return self.opened(ticket, opened);
             }
         }

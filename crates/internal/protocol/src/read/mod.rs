@@ -90,6 +90,7 @@ impl ReadContext<'_> {
             Some(StateRef::Alive(session)) if confirmed => {
                 self.evaluate_copy(session, read, all_answered, now)
             }
+            None if self.awaits_owners_after_silence(read, now) => return None,
             None if confirmed
                 && (self.may_deny_unconfirmed(read, now) || read.has_found_user()) =>
             {

@@ -179,6 +179,10 @@ impl PendingRead {
         self.asked.values().any(|asked| asked.answered == Some(true))
     }
 
+    pub(crate) fn has_any_answer(&self) -> bool {
+        self.asked.values().any(|asked| asked.answered.is_some())
+    }
+
     /// True if at least one node was asked, and all that were asked have answered.
     pub(crate) fn has_all_answers(&self) -> bool {
         let mut answers = self.asked.values().map(|asked| asked.answered.is_some());

@@ -119,6 +119,22 @@ impl ReadContext<'_> {
             && (have_answered || has_waited)
     }
 
+    /// True while a read without a token waits for owners whose sessions this node may have missed:
+    /// for all that are reachable, and for at least one.
+    // Rule ask-after-silence (N6).
+    pub(super) fn awaits_owners_after_silence(&self, read: &PendingRead, now: Time) -> bool {
+        if read.may_expire.is_some() || read.peer().is_some() || read.has_found_user() {
+            return false;
+        }
+        let wait_ms = self.cluster.wait_after_silence_ms(read.key, now);
+        if now.since(read.started) >= wait_ms || now >= read.deadline {
+            return false;
+        }
+        let mut owners = self.cluster.placement.owners(read.key.slot());
+        !read.has_any_answer()
+            || owners.any(|owner| self.cluster.is_reachable(owner) && !read.has_answered(owner))
+    }
+
     /// True if every node that may hold the session has answered, reachable or not, heard of or
     /// not, except nodes that no request waits for any more.
     pub(super) fn has_all_answers_for(&self, read: &PendingRead, now: Time) -> bool {

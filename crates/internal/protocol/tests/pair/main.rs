@@ -25,6 +25,7 @@ mod losses;
 mod memory_pressure;
 mod opening;
 mod other_clusters;
+mod pauses;
 mod refresh_tokens;
 mod refusals;
 mod rejoins;

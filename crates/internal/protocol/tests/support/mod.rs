@@ -64,6 +64,8 @@ pub(crate) struct Host {
     liveness: Liveness,
     /// How far its clock is ahead, in milliseconds.
     ahead_ms: u64,
+    /// While true, its process gets no ticks, and the packets for it are lost.
+    pub(crate) is_paused: bool,
     pub(crate) opened: BTreeMap<Ticket, OpenOutcome>,
     pub(crate) committed: BTreeMap<Ticket, CommitOutcome>,
     pub(crate) ranges: BTreeMap<Ticket, Option<RangePage>>,
@@ -155,6 +157,7 @@ impl Net {
             start: 0,
             liveness: Liveness::new(Incarnation(0)),
             ahead_ms: 0,
+            is_paused: false,
             opened: BTreeMap::new(),
             committed: BTreeMap::new(),
             ranges: BTreeMap::new(),
@@ -348,7 +351,9 @@ impl Net {
     fn tick(&mut self, host: usize) {
         let now = self.time(host);
         let target = &mut self.hosts[host];
-        if let Some(node) = &mut target.node {
+        if let Some(node) = &mut target.node
+            && !target.is_paused
+        {
             target.liveness.handle_tick(now);
             node.handle_tick(now);
             self.drain(host);
@@ -361,8 +366,14 @@ impl Net {
         let Some(node) = &mut target.node else {
             return;
         };
+        if target.is_paused {
+            return;
+        }
         match packet.sent {
-            Payload::Heartbeat(beat) => target.liveness.handle_heartbeat(&name, beat, now),
+            Payload::Heartbeat(beat) => {
+                target.liveness.handle_heartbeat(&name, beat, now);
+                node.handle_heartbeat(now);
+            }
             Payload::Frame(bytes) if parts::needs_parts(&bytes) => {
                 let mut assembler = Assembler::default();
                 for part in parts::split(&bytes) {

@@ -1,0 +1,50 @@
+//! Notices that no peer's heartbeat has arrived for a while, as in a pause of this process. Writers
+//! do not wait for a silent owner (rule C1), so this process may lack their new sessions.
+
+use session::Time;
+
+use crate::limits::SUSPECT_MS;
+use crate::liveness::HEARTBEAT_LATE_MS;
+
+/// The last time in which this process heard from no peer.
+// Rule ask-after-silence (N6).
+#[derive(Clone, Copy, Hash)]
+pub(super) struct Silence {
+    /// The last heartbeat of any peer, or the end of a later pause.
+    heard: Time,
+    ticked: Time,
+    ended: Option<Time>,
+}
+
+impl Silence {
+    /// The first heartbeat has arrived.
+    pub(super) const fn new(now: Time) -> Self {
+        Self { heard: now, ticked: now, ended: None }
+    }
+
+    pub(super) const fn handle_heartbeat(&mut self, now: Time) {
+        if now.since(self.heard) > HEARTBEAT_LATE_MS {
+            self.ended = Some(now);
+        }
+        self.heard = now;
+    }
+
+    pub(super) const fn handle_tick(&mut self, now: Time) {
+        // The end of a pause stands for a heartbeat, because the peers may have closed their links.
+        if self.is_ongoing(now) && now.since(self.ticked) > HEARTBEAT_LATE_MS {
+            self.handle_heartbeat(now);
+        }
+        self.ticked = now;
+    }
+
+    /// True while all heartbeats are late, until the process has run for long enough to count as
+    /// cut off. This needs no tick, because a request may run first after a pause.
+    pub(super) const fn is_ongoing(&self, now: Time) -> bool {
+        now.since(self.heard) > HEARTBEAT_LATE_MS && self.ticked.since(self.heard) <= SUSPECT_MS
+    }
+
+    /// True while the missed sessions may still be on their way: heartbeats overtake them.
+    pub(super) fn has_just_ended(&self, now: Time) -> bool {
+        self.ended.is_some_and(|ended| now.since(ended) < SUSPECT_MS)
+    }
+}
