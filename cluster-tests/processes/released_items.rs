@@ -308,6 +308,14 @@ fn release_f4f03e19() {
     let _ = |replica: &replica::Replica| replica.spawn(async {});
 }
 
+async fn release_8ea3c3eb<S: Send + Sync>(parts: &mut axum::http::request::Parts, state: &S) {
+    use axum::extract::{FromRequestParts, OptionalFromRequestParts};
+    use replica::AuthUser;
+
+    fn is_extraction(_: impl Future<Output = replica::Result<AuthUser>> + Send) {}
+    is_extraction(AuthUser::from_request_parts(parts, state));
+}
+
 /// The documentation hides these, but they were released.
 async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
     methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys

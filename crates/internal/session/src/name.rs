@@ -64,7 +64,8 @@ impl fmt::Debug for AttributeName {
     }
 }
 
-/// The user that a session is signed in as. `Debug` hides it.
+/// The user that a session is signed in as. `Display` shows the name as it is, so escape it in
+/// HTML. `Debug` hides it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SmolStr", into = "SmolStr")]
 pub struct UserName(SmolStr);
@@ -97,6 +98,12 @@ impl TryFrom<SmolStr> for UserName {
 impl From<UserName> for SmolStr {
     fn from(user: UserName) -> Self {
         user.0
+    }
+}
+
+impl fmt::Display for UserName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
     }
 }
 

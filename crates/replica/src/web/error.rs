@@ -20,7 +20,18 @@ use crate::session::request::Initiator;
 
 impl Error {
     /// The HTTP status of this error.
-    pub(super) fn status(&self) -> StatusCode {
+    ///
+    /// ```
+    /// use replica::{Error, OpenError};
+    ///
+    /// assert_eq!(Error::NotSignedIn.status(), 401);
+    /// assert_eq!(Error::Open(OpenError::Unavailable).status(), 503);
+    /// ```
+    ///
+    /// To answer a request, prefer `into_response`. Only that response has `Retry-After`, and
+    /// reaches [`on_error`](crate::SessionLayer::on_error).
+    #[must_use]
+    pub fn status(&self) -> StatusCode {
         use {CommitError as Commit, WriteError as Write};
         match self {
             Self::Write(Write::Name(_) | Write::Reserved) => StatusCode::BAD_REQUEST,
@@ -138,7 +149,8 @@ impl FailedRequest {
     }
 
     /// True if the header `Accept` names this media type, such as `text/html`. Browsers name it
-    /// when they load a page. Scripts usually send `*/*`, for which this is false.
+    /// when they load a page. Scripts usually send `*/*`, for which this is false. See the
+    /// [example](crate::SessionLayer::on_error).
     #[must_use]
     pub fn accepts(&self, media_type: &str) -> bool {
         accepts(self.accept.as_ref(), media_type)
@@ -146,7 +158,8 @@ impl FailedRequest {
 
     /// The page to show after a login, encoded as a value for the query of another URL: append it to
     /// `/login?next=`. For a GET, it is the path and query of the request. A redirect cannot repeat
-    /// a POST, so it is then the page with the form (`Referer`), or `/` if that is unknown.
+    /// a POST, so it is then the page with the form (`Referer`), or `/` if that is unknown. See the
+    /// [example](crate::SessionLayer::on_error).
     ///
     /// **The login page must check the value**, because anybody can make such a link. Redirect only
     /// to paths of your own site, as `cargo run --example login` does.

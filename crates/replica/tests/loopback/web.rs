@@ -56,6 +56,25 @@ async fn only_pages_of_a_session_send_its_forms() {
 }
 
 #[tokio::test]
+async fn an_optional_user_is_none_for_a_guest_but_not_for_an_unavailable_session() {
+    let replica = Replica::local().await.unwrap();
+    let app = page(&replica, async |user: Option<AuthUser>| match user {
+        Some(AuthUser(user)) => format!("{user} {user:?}"),
+        None => "guest".to_owned(),
+    });
+    let anonymous = replica.new_session();
+    anonymous.add(COUNT, 1).unwrap();
+    anonymous.save().await.unwrap();
+    for mut guest in [Browser::default(), Browser::with_session(&anonymous)] {
+        assert_eq!(guest.get(&app, "/").await.body(), "guest");
+    }
+    let mut ada = Browser::signed_in(&replica, "ada").await.unwrap();
+    assert_eq!(ada.get(&app, "/").await.body(), "ada User(hidden)");
+    replica.stop().await.unwrap();
+    assert_eq!(ada.get(&app, "/").await.status(), 503);
+}
+
+#[tokio::test]
 async fn a_local_node_takes_settings() {
     let replica = Replica::local_with("session.max_per_user = 1").await.unwrap();
     let app = page(&replica, async |_: AuthUser| ());
