@@ -86,6 +86,7 @@ pub(super) const JOBS: &[Job] = &[
         ("compat-earlier", "cargo x compat --earlier"),
         ("package-long", "bash scripts/packaging/crates.sh"),
         ("floors", "bash scripts/floors.sh"),
+        ("newest", "bash scripts/newest.sh"),
         ("sim-fixed", "cargo x protocol-sim --seeds 10000"),
         ("sim-five", "cargo x protocol-sim --seeds 1000 --nodes 5"),
         ("sim-all", "cargo x protocol-sim --seeds 10000 --mode all-to-all"),
