@@ -60,7 +60,7 @@ async fn login(
     let check = move || is_valid(&users, &login).then_some(login.user);
     let user = tokio::task::spawn_blocking(check).await; // hashing is slow by design
     session.sign_in(&user.ok().flatten().ok_or(Error::NotSignedIn)?)?;
-    Ok(Redirect::to(query.page()))
+    Ok(redirect(query.page()))
 }
 
 fn is_valid(users: &Users, login: &Login) -> bool {
@@ -78,9 +78,22 @@ async fn logout(LoginSession(session): LoginSession) -> Redirect {
 
 fn to_login(request: &FailedRequest) -> Redirect {
     match request.uri.path() {
-        "/login" => Redirect::to(&request.uri.to_string()), // a wrong password: the same form again
+        "/login" => redirect(&request.uri.to_string()), // a wrong password: the same form again
         _ => Redirect::to(&format!("/login?next={}", request.encoded_page())),
     }
+}
+
+/// Redirects to a page that a visitor has named. The header `Location` takes only ASCII.
+fn redirect(page: &str) -> Redirect {
+    let mut location = String::new();
+    for byte in page.bytes() {
+        if byte.is_ascii_graphic() {
+            location.push(byte.into());
+        } else {
+            location += &format!("%{byte:02X}");
+        }
+    }
+    Redirect::to(&location)
 }
 
 #[tokio::main]

@@ -1,9 +1,10 @@
 //! For tests of your service: a browser, a cluster in one process, and a clock that you can move
 //! forward. No files are needed, and the system picks free ports.
 //!
-//! ```toml
-//! [dev-dependencies]
-//! replica-sessions = { path = "PATH/crates/replica", features = ["testing"] }
+//! Add the feature for your tests, from the same `REPOSITORY` as your dependency:
+//!
+//! ```sh
+//! cargo add --git REPOSITORY replica-sessions --dev --no-default-features --features testing
 //! ```
 //!
 //! ```
@@ -59,7 +60,7 @@ use crate::session::Session;
 const READY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Sends requests to a router without a network, and keeps the cookies of the responses. Each
-/// request may go to another node.
+/// request may go to another node. It follows no redirect. See the [example](self).
 ///
 /// Its methods panic if a request is invalid or a body is truncated.
 #[derive(Clone, Debug, Default)]
@@ -69,7 +70,8 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Creates a session in which `user` is signed in, and a browser with its cookies.
+    /// Creates a session in which `user` is signed in, and a browser with its cookies. See the
+    /// [example](self).
     ///
     /// # Errors
     /// Same as [`Session::sign_in`] and [`Session::save`].
@@ -89,13 +91,13 @@ impl Browser {
         Self { cookies: id.into_iter().chain(token).collect() }
     }
 
-    /// Sends a GET request.
+    /// Sends a GET request. See the [example](self).
     pub async fn get(&mut self, app: &Router, path: &str) -> Response<String> {
         self.send(app, Request::get(path).body(Body::empty()).expect("the path is valid")).await
     }
 
     /// Sends a POST request. Its body is anything that a handler could return, such as
-    /// `Form([("user", "ada")])`, `Json(value)` or text.
+    /// `Form([("user", "ada")])`, `Json(value)` or text. See the [example](cluster()).
     pub async fn post(
         &mut self,
         app: &Router,
@@ -109,10 +111,10 @@ impl Browser {
         self.send(app, request).await
     }
 
-    /// Sends any request, with the cookies added.
+    /// Sends any request, with the cookies added. See the [example](crate::SessionLayer::on_error).
     pub async fn send(&mut self, app: &Router, mut request: Request) -> Response<String> {
         for (name, value) in &self.cookies {
-            let pair = HeaderValue::try_from(format!("{name}={value}"));
+            let pair = HeaderValue::from_bytes(format!("{name}={value}").as_bytes());
             request.headers_mut().append(COOKIE, pair.expect("the cookie is valid"));
         }
         let Ok(response) = app.clone().call(request).await;
@@ -130,9 +132,8 @@ impl Browser {
 
     /// Stores or deletes a cookie. Ignores an invalid one, as browsers do.
     fn store(&mut self, header: &HeaderValue) {
-        let Some(cookie) = header.to_str().ok().and_then(|text| Cookie::parse(text).ok()) else {
-            return;
-        };
+        let Ok(text) = str::from_utf8(header.as_bytes()) else { return };
+        let Ok(cookie) = Cookie::parse(text) else { return };
         let is_over = match cookie.max_age() {
             Some(age) => !age.is_positive(),
             None => cookie.expires_datetime().is_some_and(|end| end <= OffsetDateTime::now_utc()),
@@ -201,7 +202,7 @@ fn is_connected(node: &Replica) -> bool {
 
 impl Replica {
     /// Moves the clock of this node forward, so that sessions expire as if that time had passed.
-    /// Requests in progress may time out.
+    /// Requests in progress may time out. See the [example](crate::testing).
     ///
     /// In a cluster, move all clocks, one right after the other. A node that has not heard of the
     /// last use of a session yet may then forget the session too early.

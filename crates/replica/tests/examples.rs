@@ -64,6 +64,13 @@ fn the_login_example_accepts_the_right_password_only() {
     {
         assert_eq!(login("ada", "lovelace", page).0.header("location"), Some("/"), "{page}");
     }
+    for (next, page) in [("/K%C3%B6ln", "/K%C3%B6ln"), ("/a%2520b", "/a%20b"), ("/%00", "/%00")] {
+        assert_eq!(login("ada", "lovelace", next).0.header("location"), Some(page));
+    }
+    assert_eq!(
+        login("ada", "babbage", "/Köln").0.header("location"),
+        Some("/login?next=/K%C3%B6ln")
+    );
     let (response, mut client) = login("ada", "lovelace", "/%3Ffrom%3Dmail");
     assert_eq!(response.header("location"), Some("/?from=mail"));
     let welcome = client.get(address, "/").unwrap().body;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Request, State};
-use axum::http::header::SET_COOKIE;
+use axum::http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use axum::response::AppendHeaders;
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -65,6 +65,16 @@ async fn cookies_are_deleted_as_browsers_do() {
     let expected =
         [("a", "1"), ("d", "5")].map(|(name, value)| (name.to_owned(), value.to_owned()));
     assert_eq!(browser.cookies, expected.into());
+}
+
+#[tokio::test]
+async fn a_cookie_that_is_not_ascii_is_stored_and_sent() {
+    let city = HeaderValue::from_bytes("city=Köln".as_bytes()).unwrap();
+    let echo = get(async |headers: HeaderMap| headers[COOKIE].as_bytes().to_vec());
+    let app = Router::new().route("/", echo.post([(SET_COOKIE, city)]));
+    let mut browser = Browser::default();
+    browser.post(&app, "/", ()).await;
+    assert_eq!(browser.get(&app, "/").await.body(), "city=Köln");
 }
 
 #[tokio::test]

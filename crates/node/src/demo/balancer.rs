@@ -47,7 +47,8 @@ impl Balancer {
         let mut skipped = Vec::new();
         let mut answer = self.try_nodes(request, &mut skipped).await;
         remove_hop_headers(answer.headers_mut());
-        if let (false, Ok(value)) = (skipped.is_empty(), HeaderValue::try_from(skipped.join("; ")))
+        if !skipped.is_empty()
+            && let Ok(value) = HeaderValue::from_bytes(skipped.join("; ").as_bytes())
         {
             answer.headers_mut().insert(SKIPPED, value);
         }

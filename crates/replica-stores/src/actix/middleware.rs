@@ -94,7 +94,10 @@ where
             SessionCookies::new(&self.settings.store, self.settings.cookie_name, sender, headers);
         let headers = request.headers().get_all(COOKIE).map(HeaderValue::as_bytes);
         let routes = SentRoutes::of(&self.settings.store, self.settings.cookie_name, headers);
-        if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
+        // The other cookies need not be ASCII, which a conversion from text may demand.
+        if let Some(header) = &cookies.replaced_header
+            && let Ok(header) = HeaderValue::from_bytes(header.as_bytes())
+        {
             request.headers_mut().insert(COOKIE, header);
         }
         let store = self.settings.store.clone();

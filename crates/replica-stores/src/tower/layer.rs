@@ -110,7 +110,10 @@ where
         let mut cookies = SessionCookies::new(&self.store, self.cookie_name, sender, headers);
         let headers = request.headers().get_all(COOKIE).iter().map(HeaderValue::as_bytes);
         let routes = SentRoutes::of(&self.store, self.cookie_name, headers);
-        if let Some(Ok(header)) = cookies.replaced_header.as_deref().map(HeaderValue::try_from) {
+        // The other cookies need not be ASCII, which a conversion from text may demand.
+        if let Some(header) = &cookies.replaced_header
+            && let Ok(header) = HeaderValue::from_bytes(header.as_bytes())
+        {
             request.headers_mut().insert(COOKIE, header);
         }
         let response = self.inner.call(request);

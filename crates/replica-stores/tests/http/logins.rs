@@ -48,6 +48,16 @@ async fn a_request_with_an_expired_or_invalid_cookie_leaves_a_parallel_login_alo
 }
 
 #[tokio::test]
+async fn the_fallback_works_beside_a_cookie_that_is_not_ascii() {
+    for site in all_layered_sites(&Replica::local().await.unwrap()).await {
+        let mut jar = Jar([("id".into(), "invalid".into()), ("city".into(), "Köln".into())].into());
+        jar.ok(&site, "/set:theme=dark").await;
+        assert!(jar.0.contains_key("id.fallback"), "{jar:?}");
+        assert_eq!(jar.ok(&site, "/get:theme").await, "dark");
+    }
+}
+
+#[tokio::test]
 async fn a_browser_that_lost_the_response_to_its_login_can_sign_in_at_once() {
     for site in all_layered_sites(&Replica::local().await.unwrap()).await {
         let mut jar = Jar::after(&site, "/set:csrf=1").await;

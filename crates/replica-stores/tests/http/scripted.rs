@@ -87,8 +87,9 @@ impl Site {
         };
         let send = move |method, path: String, headers: Headers| -> LocalFuture<Answer> {
             let request = Request::builder().method(method).uri(path);
-            let request =
-                headers.into_iter().fold(request, |it, (name, value)| it.header(name, value));
+            let request = headers
+                .into_iter()
+                .fold(request, |it, (name, value)| it.header(name, value.as_bytes()));
             let response = app.clone().oneshot(request.body(Body::empty()).unwrap());
             Box::pin(async move {
                 let (head, body) = response.await.unwrap().into_parts();

@@ -159,8 +159,8 @@ async fn login(form: CheckedForm<User>) -> Answer {
 /// extractor would open the session, and thereby copy it to this node.
 async fn is_held(State(replica): State<Replica>, headers: HeaderMap) -> Json<bool> {
     let name = &replica.cookie().name;
-    let cookies =
-        headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let cookies = cookies.filter_map(|cookies| str::from_utf8(cookies.as_bytes()).ok());
     let pairs = cookies.flat_map(|cookies| cookies.split("; ")).filter_map(|c| c.split_once('='));
     let mut ids = pairs.filter(|(found, _)| found == name).filter_map(|(_, id)| id.parse().ok());
     Json(ids.any(|id| replica.holds(&id)))
