@@ -6,7 +6,7 @@
 # To save builds, it uses the node, the examples and the dependencies that the tests have built. With
 # --long, cargo builds and installs them as printed, the library comes from the last commit with the
 # newest dependencies, and the containers of `cargo x compose up` run too; that removes any that you
-# have started.
+# have started. --long also builds and tests the site of docs/use/accounts.md; --accounts does only that.
 # shellcheck source=/dev/null
 set -euo pipefail
 
@@ -45,6 +45,11 @@ block() {
         fail "$1 has no block with: $2"
 }
 
+# rust_blocks PAGE
+rust_blocks() {
+    awk '/^```/ { on = /^```rust/; next } on' "$repo/$1"
+}
+
 # follow TEXT: runs the commands of that block of the README in this shell.
 follow() {
     block README.md "$1" >"$work/commands"
@@ -75,11 +80,11 @@ start() {
 }
 
 # add_dependencies PAGE TEXT: runs the commands of that block with this clone instead of a copy from
-# the network. Without --long, it names the folder, so that uncommitted changes count.
+# the network. Without an option, it names the folder, so that uncommitted changes count.
 add_dependencies() {
     local commands
     commands=$(block "$1" "$2")
-    [[ $option != --long ]] || commands=${commands/REPOSITORY/\"file://\$repo\"}
+    [[ -z $option ]] || commands=${commands/REPOSITORY/\"file://\$repo\"}
     source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 }
 
@@ -94,6 +99,7 @@ share_dependencies() {
 # Prints each Rust block of the guides as a module with public items, such as `attributes_2`.
 guide_modules() {
     awk '
+        FILENAME ~ /accounts.md$/ { next }
         !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/[ -]/, "_", name); number = 0 }
         /^```rust/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
         /^```/ && on { on = 0; print "}" }
@@ -112,7 +118,7 @@ pasted_guide() {
     after=$(sed -n 's/^[+ ]//p' <<<"$change")
     [[ $program == *"$before"* ]] || fail "the README lacks the lines that the guide changes"
     echo "${program/"$before"/"$after"}"
-    awk '/^```/ { on = /^```rust/; next } on' "$repo/docs/use/guide.md"
+    rust_blocks docs/use/guide.md
 }
 
 # Prints all digits but the last of ten free ports, below the range that the system assigns.
@@ -325,8 +331,44 @@ flask_beside_a_node() {
     popd >/dev/null
 }
 
+# new_project FOLDER: creates the README's project there, and enters it.
+new_project() {
+    mkdir "$work/$1"
+    cd "$work/$1"
+    # A separate target folder, because the profiles of the workspace do not apply to this project. It
+    # is inside the workspace's folder, so that the next run can reuse it.
+    export CARGO_TERM_QUIET=true CARGO_TARGET_DIR="${programs%/debug}/embed"
+    export CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
+    add_dependencies README.md "--git REPOSITORY replica-sessions"
+    ln -s "$CARGO_TARGET_DIR" target
+}
+
+# expect_provider NAME: the project and its tests have no other cryptography provider.
+expect_provider() {
+    expect "providers" "$1" "$(cargo tree --prefix none | grep -oP '^(ring|aws-lc-rs)(?= )' | sort -u)"
+}
+
+project_with_ring() {
+    echo "== a project with ring"
+    new_project ring
+    add_dependencies docs/use/add.md "--no-default-features"
+    add_dependencies docs/use/how-to.md "--features testing"
+    [[ $option == --long ]] || cp "$repo/Cargo.lock" .
+    expect_provider ring
+}
+
+source "$repo/scripts/accounts/steps.sh"
+
+[[ $option =~ ^(|--long|--accounts)$ ]] || fail "usage: cargo x embed [--long | --accounts]"
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
+if [[ $option == --accounts ]]; then
+    ports=$(free_ports)
+    site_with_accounts
+    echo "embed --accounts: ok"
+    exit
+fi
+
 # The tests of the workspace build these too, so after them this does nothing.
 cargo build --quiet --workspace --bin replica-node --examples
 # It takes longer than we wait for the demo.
@@ -342,13 +384,10 @@ if [[ $option == --long ]]; then
     containers
 fi
 
+project_with_ring
+
 echo "== a project in an empty folder"
-# A separate target folder, because the profiles of the workspace do not apply to this project. It is
-# inside the workspace's folder, so that the next run can reuse it.
-export CARGO_TERM_QUIET=true CARGO_TARGET_DIR="${programs%/debug}/embed"
-export CARGO_PROFILE_DEV_DEBUG=0 CARGO_INCREMENTAL=0
-add_dependencies README.md "--git REPOSITORY replica-sessions"
-ln -s "$CARGO_TARGET_DIR" target
+new_project guide
 block docs/operate/monitoring.md metrics_routes >metrics.rs
 block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
@@ -394,4 +433,5 @@ flask_beside_a_node
 three_nodes all-to-all
 follow REPLICA__REPLICATION__MODE
 three_nodes primary-backup
+[[ $option != --long ]] || site_with_accounts
 echo "embed: ok"

@@ -101,7 +101,7 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "embed",
-        "Runs the commands and programs of the README and the guide: [--long]",
+        "Runs the commands and programs of the README and the guide: [--long | --accounts]",
         Program::Script("scripts/embed.sh"),
     ),
 ];

@@ -1,0 +1,248 @@
+//! Tests the site of `docs/use/accounts.md` on three nodes. `embed.sh` puts the files of this folder
+//! beside the page's blocks, and merges `handlers` and the guide's `orders` into the router.
+
+use argon2::{Argon2, PasswordHasher};
+use axum::body::Body;
+use axum::http::{Request, Response};
+use axum::{Form, Router};
+use replica::Replica;
+use replica::testing::{Browser, cluster};
+use sqlx::SqlitePool;
+
+const PASSWORD: &str = "analytical";
+
+/// Pages behind `User`, `AuthUser` and `require_user`.
+const PROTECTED: [&str; 3] = ["/account", "/orders", "/form"];
+
+struct Site {
+    nodes: [Replica; 3],
+    apps: [Router; 3],
+    db: SqlitePool,
+}
+
+impl Site {
+    /// Ada has the account 1.
+    async fn start() -> Self {
+        crate::provider::start();
+        let db = SqlitePool::connect("sqlite::memory:").await.unwrap();
+        let nodes = cluster().await.unwrap();
+        let apps = nodes.each_ref().map(|node| crate::app(node, db.clone()).unwrap());
+        let site = Self { nodes, apps, db };
+        site.execute(crate::user::SCHEMA).await;
+        site.sign_in("/register", "ada", PASSWORD).await;
+        site
+    }
+
+    async fn execute(&self, sql: &'static str) {
+        sqlx::query(sql).execute(&self.db).await.unwrap();
+    }
+
+    async fn submit(&self, browser: &mut Browser, path: &str, name: &str, password: &str) -> u16 {
+        let form = Form([("name", name), ("password", password), ("stay", "true")]);
+        browser.post(&self.apps[0], path, form).await.status().as_u16()
+    }
+
+    async fn sign_in(&self, path: &str, name: &str, password: &str) -> Browser {
+        let mut browser = Browser::default();
+        assert_eq!(self.submit(&mut browser, path, name, password).await, 303);
+        browser
+    }
+
+    async fn ada(&self) -> Browser {
+        self.sign_in("/login", "ada", PASSWORD).await
+    }
+
+    /// The number on the page of the account; `None` if the browser is signed out.
+    async fn account(&self, browser: &mut Browser) -> Option<u32> {
+        let page = browser.get(&self.apps[2], "/account").await;
+        if page.status() == 401 {
+            return None;
+        }
+        assert_eq!(page.status(), 200, "{page:?}");
+        Some(page.body().split(' ').nth(1).unwrap().parse().unwrap())
+    }
+
+    /// Begins a login on the first node, and returns the callback that the provider leads to.
+    async fn authorize(&self, browser: &mut Browser, person: &str) -> String {
+        let begun = browser.post(&self.apps[0], "/oauth", ()).await;
+        let url = format!("{}&person={person}", location(&begun));
+        let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+        let answer = client.build().unwrap().get(url).send().await.unwrap();
+        answer.headers()["location"].to_str().unwrap().to_owned()
+    }
+
+    async fn sign_in_by_oauth(&self, person: &str) -> Browser {
+        let mut browser = Browser::default();
+        let callback = self.authorize(&mut browser, person).await;
+        assert_eq!(location(&browser.get(&self.apps[1], &callback).await), "/account");
+        browser
+    }
+
+    /// Each request has its own device, so no earlier request has ended its session.
+    async fn assert_signs_ada_out(&self, change: impl AsyncFnOnce()) {
+        let mut grace = self.sign_in("/register", "grace", PASSWORD).await;
+        let mut devices = Vec::new();
+        for app in &self.apps {
+            for path in PROTECTED {
+                let mut open = self.ada().await;
+                let mut closed = after_restart(self.ada().await);
+                assert_eq!(open.get(app, path).await.status(), 200);
+                assert_eq!(closed.get(app, path).await.status(), 200);
+                devices.extend([(open, app, path), (after_restart(closed), app, path)]);
+            }
+        }
+        change().await;
+        for (mut browser, app, path) in devices {
+            assert_eq!(browser.get(app, path).await.status(), 401, "{path}");
+            assert!(browser.cookies.is_empty(), "{browser:?}");
+        }
+        assert_eq!(self.submit(&mut Browser::default(), "/login", "ada", PASSWORD).await, 401);
+        assert_eq!(self.account(&mut grace).await, Some(2));
+    }
+}
+
+/// Only the cookie for "stay signed in" outlives the browser.
+fn after_restart(mut browser: Browser) -> Browser {
+    browser.cookies.retain(|name, _| name.ends_with("-refresh"));
+    browser
+}
+
+fn location(response: &Response<String>) -> &str {
+    assert_eq!(response.status(), 303, "{response:?}");
+    response.headers()["location"].to_str().unwrap()
+}
+
+#[tokio::test]
+async fn a_reset_in_the_database_signs_every_device_out() {
+    let site = Site::start().await;
+    let mut outdated = after_restart(site.ada().await);
+    site.assert_signs_ada_out(async || {
+        let hash = Argon2::default().hash_password(b"difference").unwrap().to_string();
+        let reset = sqlx::query("UPDATE users SET password_hash = $1 WHERE name = 'ada'");
+        reset.bind(hash).execute(&site.db).await.unwrap();
+    })
+    .await;
+    assert_eq!(site.submit(&mut outdated, "/login", "ada", "difference").await, 303);
+    assert_eq!(site.account(&mut outdated).await, Some(1));
+    assert_eq!(site.account(&mut after_restart(outdated)).await, Some(1));
+}
+
+#[tokio::test]
+async fn a_deletion_in_the_database_signs_every_device_out() {
+    let site = Site::start().await;
+    site.assert_signs_ada_out(async || site.execute("DELETE FROM users WHERE id = 1").await).await;
+}
+
+#[tokio::test]
+async fn a_deleted_user_does_not_get_the_next_account() {
+    let site = Site::start().await;
+    let mut eve = site.sign_in_by_oauth("eve").await;
+    site.execute("DELETE FROM users WHERE oauth_subject = 'eve'").await;
+    site.sign_in_by_oauth("grace").await;
+    assert_eq!(site.account(&mut eve).await, None);
+}
+
+#[tokio::test]
+async fn a_users_own_change_of_password_signs_only_the_other_devices_out() {
+    let site = Site::start().await;
+    let mut laptop = site.ada().await;
+    let mut phone = site.ada().await;
+    assert_eq!(laptop.post(&site.apps[1], "/hash", "another").await.status(), 200);
+    assert_eq!(site.account(&mut phone).await, None);
+    assert_eq!(site.account(&mut laptop).await, Some(1));
+}
+
+#[tokio::test]
+async fn session_errors_pass_through_the_error_type() {
+    let site = Site::start().await;
+    let app = &site.apps[1];
+    for path in PROTECTED {
+        let request = Request::get(path).header("accept", "text/html").body(Body::empty());
+        assert_eq!(location(&Browser::default().send(app, request.unwrap()).await), "/login");
+    }
+    let mut ada = site.ada().await;
+    let token = ada.get(app, "/form").await.into_body();
+    assert_eq!(ada.post(app, "/form", "wrong").await.status(), 403);
+    assert_eq!(ada.post(app, "/form", token).await.status(), 200);
+}
+
+#[tokio::test]
+async fn an_optional_user_follows_the_login_and_the_logout() {
+    let site = Site::start().await;
+    let mut ada = site.ada().await;
+    assert!(ada.get(&site.apps[1], "/").await.body().contains("Your account"));
+    ada.post(&site.apps[1], "/logout", ()).await;
+    assert!(ada.get(&site.apps[2], "/").await.body().contains("Log in"));
+}
+
+#[tokio::test]
+async fn a_failure_of_the_database_or_a_node_signs_nobody_out() {
+    let site = Site::start().await;
+    let mut ada = site.ada().await;
+    site.execute("ALTER TABLE users RENAME TO away").await;
+    let failed = ada.get(&site.apps[1], "/").await;
+    assert_eq!((failed.status().as_u16(), &**failed.body()), (500, "Something went wrong."));
+    site.execute("ALTER TABLE away RENAME TO users").await;
+    site.nodes[0].stop().await.unwrap();
+    assert_eq!(ada.get(&site.apps[0], "/").await.status(), 503);
+    assert_eq!(site.account(&mut ada).await, Some(1));
+}
+
+#[tokio::test]
+async fn wrong_credentials_sign_nobody_in() {
+    let site = Site::start().await;
+    site.execute("INSERT INTO users (name) VALUES ('without a password')").await;
+    for (path, name, password, status) in [
+        ("/login", "ada", "wrong", 401),
+        ("/login", "eve", PASSWORD, 401),
+        ("/login", "without a password", "", 401),
+        ("/register", "ada", "another password", 409),
+        ("/register", "eve", "1234567", 400),
+        ("/register", "", PASSWORD, 400),
+    ] {
+        let mut browser = Browser::default();
+        assert_eq!(site.submit(&mut browser, path, name, password).await, status, "{path} {name}");
+        assert_eq!(site.account(&mut browser).await, None);
+    }
+}
+
+#[tokio::test]
+async fn the_callback_works_on_another_node_and_finds_the_same_account_again() {
+    let site = Site::start().await;
+    for _ in 0..2 {
+        assert_eq!(site.account(&mut site.sign_in_by_oauth("ada").await).await, Some(2));
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_or_repeated_state_is_refused() {
+    let site = Site::start().await;
+    let mut grace = Browser::default();
+    let callback = site.authorize(&mut grace, "grace").await;
+    let _second_tab = site.authorize(&mut grace, "grace").await;
+    let foreign = site.authorize(&mut Browser::default(), "eve").await;
+    for wrong in [foreign, format!("{callback}x"), format!("{callback}{}", "x".repeat(200))] {
+        assert_eq!(grace.get(&site.apps[1], &wrong).await.status(), 403, "{wrong}");
+        assert_eq!(site.account(&mut grace).await, None);
+    }
+    let before_login = grace.clone();
+    assert_eq!(location(&grace.get(&site.apps[1], &callback).await), "/account");
+    for app in &site.apps {
+        assert_eq!(grace.get(app, &callback).await.status(), 403);
+        assert_eq!(before_login.clone().get(app, &callback).await.status(), 403);
+    }
+    assert_eq!(site.account(&mut grace).await, Some(2));
+}
+
+#[tokio::test]
+async fn a_declined_or_failed_attempt_uses_its_state_up() {
+    let site = Site::start().await;
+    for (instead_of_code, status) in [("error=access_denied&_=", 303), ("code=wrong&_=", 500)] {
+        let mut grace = Browser::default();
+        let callback = site.authorize(&mut grace, "grace").await;
+        let failing = callback.replace("code=", instead_of_code);
+        assert_eq!(grace.get(&site.apps[1], &failing).await.status(), status);
+        assert_eq!(grace.get(&site.apps[2], &callback).await.status(), 403);
+        assert_eq!(site.account(&mut grace).await, None);
+    }
+}
