@@ -22,8 +22,8 @@ impl SentRoutes {
         if name == session_cookie {
             REPORTED.call_once(|| {
                 tracing::error!(
-                    "no route is set, because {name:?} is the cookie of the session: give \
-                     session.cookie.route_name another name"
+                    "the route cookie is not sent, because the session cookie is also named \
+                     {name:?}: set session.cookie.route_name to another name"
                 );
             });
             return None;

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 
 use crate::limits::{NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 
-/// Name of an attribute: 1 to [`NAME_BYTES_MAX`] bytes of UTF-8.
+/// Name of an attribute: 1 to 128 bytes of UTF-8.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "SmolStr", into = "SmolStr")]
 pub struct AttributeName(SmolStr);
@@ -79,7 +79,7 @@ impl UserName {
         Self::try_from(name.into())
     }
 
-    /// The name as text.
+    /// The name as text. See the example of `Session::user`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

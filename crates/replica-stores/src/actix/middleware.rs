@@ -22,8 +22,9 @@ pub struct StoreMiddleware {
 
 impl ReplicaStore {
     /// A middleware to put around the `SessionMiddleware` that uses this store:
-    /// `.wrap(sessions).wrap(store.middleware())`. The store works without it, but cannot see
-    /// requests and cookies. With it:
+    /// `.wrap(sessions).wrap(store.middleware())`. See the [example](Self#with-actix-session).
+    ///
+    /// The store works without it, but cannot see requests and cookies. With it:
     ///
     /// - A request with the cookie of an ended or expired session does not replace the cookie of a
     ///   parallel login. If it starts a session, that gets a second cookie, `id.fallback`, until

@@ -36,8 +36,10 @@ pub struct StoreLayer<L> {
 }
 
 impl ReplicaStore {
-    /// Wraps the `SessionManagerLayer` or `AuthManagerLayer` that uses this store. The store works
-    /// without it, but cannot see requests and cookies. With it:
+    /// Wraps the `SessionManagerLayer` or `AuthManagerLayer` that uses this store. See the
+    /// [example](Self#with-tower-sessions).
+    ///
+    /// The store works without it, but cannot see requests and cookies. With it:
     ///
     /// - A request with the cookie of an ended or expired session does not remove or replace the
     ///   cookie of a parallel login. If it starts a session, that gets a second cookie,
@@ -57,14 +59,6 @@ impl ReplicaStore {
     /// - With `session.cookie.route_name`, a cookie tells the load balancer where the session is.
     ///
     /// It loads the session before the handler runs, so keep static files outside of it.
-    ///
-    /// ```
-    /// # fn app(replica: &replica::Replica) -> axum::Router {
-    /// let store = replica_stores::ReplicaStore::new(replica);
-    /// let sessions = tower_sessions::SessionManagerLayer::new(store.clone());
-    /// axum::Router::new().layer(store.layer(sessions))
-    /// # }
-    /// ```
     pub fn layer<L>(&self, sessions: L) -> StoreLayer<L> {
         StoreLayer { store: self.clone(), library: sessions, cookie_name: DEFAULT_NAME }
     }
@@ -183,7 +177,11 @@ where
         let store = self.store.clone();
         Box::pin(async move {
             let Some(session) = session_of(request.extensions()) else {
-                tracing::error!("ReplicaStore::layer found no session: give it the session layer");
+                tracing::error!(
+                    "ReplicaStore::layer found no session in the request: pass it your \
+                     SessionManagerLayer or AuthManagerLayer, and enable the feature of \
+                     replica-stores for your version of tower-sessions"
+                );
                 return inner.call(request).await;
             };
             // Otherwise `clear` would keep the id of a session that has expired.
