@@ -11,10 +11,12 @@
 //! is
 //!
 //! - *listed* while the seeds resolve to an address at which it was the last member to answer;
-//! - *replaced* once the cluster has had as many members again as before the failure;
+//! - *replaced* once the cluster has had as many members again as before the failure, not counting
+//!   members that were then joining or leaving;
 //! - *missing* while it is listed, even if it is replaced. If it is neither listed nor replaced, it
 //!   is missing for `cluster.return_within`, and beyond that while it may be in the other half of a
-//!   split cluster (`may_be_other_half`);
+//!   split cluster: at least half of the members are gone, its port is not known to be closed, and
+//!   the seeds omit a present member too;
 //! - *overdue*, and so reported, if it is missing and [`ROLLOUT_GRACE`] has passed since its
 //!   removal. While its address is silent, it gets no such grace.
 //!

@@ -1,7 +1,7 @@
 //! The attribute names with a meaning for the library. They are stored and sent, so none may change.
 
-/// Every name here but [`RECORD_IDENTITY`] begins with this. Such attributes are not listed, never
-/// enter the overflow, and are not inherited by the next session, except for the label.
+/// Every name here but [`RECORD_IDENTITY`] begins with this. Such attributes are not listed, and
+/// never enter the overflow. A repeated login takes only the label from the first login's session.
 pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The

@@ -23,9 +23,9 @@
 //! - *Settled*: nobody waits for it. It has left in order, a new process has taken over its log,
 //!   or the members have [given that log up](OwnLog::give_up). Members tell each other in a
 //!   [`ProcessList`].
-//! - *Outlived*: it was removed before the stop, and no list has seen it since. The stopped process
-//!   already served without its ends, so the restore does not wait for them. If it had only just
-//!   gone, it is also *expected*: its log may bring further sessions.
+//! - *Outlived*: it was removed before the stop, and no list has seen it after the stop. The stopped
+//!   process already served without its ends, so the restore does not wait for them. If it had only
+//!   just gone, it is also *expected*: its log may bring further sessions.
 //! - *Missing*: any other, even one that joined after the stop. Only its log may have some end.
 //!
 //! ## Invariant
@@ -35,6 +35,9 @@
 //! then have the tombstones, which win the merge. The file stays until the sessions have *spread*
 //! to their owners, or until `max_age_ms` after the stop. A node whose last view had no other
 //! member has nobody to wait for, and keeps its sessions at once, unless its clock has gone back.
+//!
+//! A view is *redundant* if each logout was on two disks. If it had three members or more, and all
+//! but one are back from a stop in that view, they give the last log up after `SPARE_WAIT_MS`.
 //!
 //! ## Requests in the meantime
 //!

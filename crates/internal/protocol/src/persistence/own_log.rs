@@ -470,7 +470,8 @@ impl OwnLog {
         awaited
     }
 
-    /// Gives up the missing logs that [`Stop::can_spare`] or `restores_without_all` allows.
+    /// Gives up the missing logs after [`SPARE_WAIT_MS`] if [`Stop::can_spare`] allows it, or after
+    /// `wait_ms` with `restores_without_all`.
     // Rule spare-log (J9).
     fn give_up_where_allowed(&mut self, observed: &Observed<'_>) {
         let now = observed.now;

@@ -87,8 +87,9 @@ impl Stop {
 
     /// True if the other logs have every logout of the `missing` processes. `alike` counts the
     /// other members that report the same [`redundant_view`](Self::redundant_view). A node that ran
-    /// on in a later view does not count, because it may have handed its tombstones over. With this
-    /// node, `alike` must be a majority, or two restores could each go without the other's logs.
+    /// on in a later view does not count, because it may have handed its tombstones over. All
+    /// members but one must have stopped in this view. They must also be a majority, or two restores
+    /// could each go without the other's logs.
     // Rule spare-log (J9).
     pub(super) fn can_spare(&self, missing: &Processes, alike: usize) -> bool {
         let members = &self.view.members;
