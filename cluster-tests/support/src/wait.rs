@@ -12,6 +12,9 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// Many conditions ask a node for its status, which takes milliseconds without optimisation.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A crash of all nodes may lose the writes of the last second (P15). The rest is for a busy machine.
+pub const UNSAVED_TIME: Duration = Duration::from_secs(3);
+
 /// Polls until there is a result.
 pub fn wait_for<T>(what: &str, poll: impl FnMut() -> Option<T>) -> Result<T> {
     wait_for_within(what, TIMEOUT, POLL_INTERVAL, poll)

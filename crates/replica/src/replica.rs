@@ -173,7 +173,7 @@ impl Replica {
         // The sender lives as long as the driver, which this handle holds.
         let _ = self.shared.driver.synced().wait_for(|synced| *synced).await;
         // A node without connections has no one to catch up with, so it would seem ready.
-        while self.shared.driver.exclusion().is_some() {
+        while self.shared.driver.exclusion(&self.shared.config).is_some() {
             tokio::time::sleep(NAME_INTERVAL).await;
         }
     }

@@ -254,6 +254,7 @@ fn local_node(
     };
     LocalNode {
         name: member_name(name),
+        same_name_remedy: config.same_name_remedy(),
         address,
         is_address_guessed: matches!(host, Some(OwnHost::Guessed(_))),
         zone: node.zone.as_deref().unwrap_or_default().into(),

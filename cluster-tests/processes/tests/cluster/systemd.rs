@@ -1,15 +1,17 @@
 //! The unit in `configs/systemd`: its command and its variables, without systemd.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
 
 use processes::client::Client;
 use processes::node_program::NodeProgram;
 use processes::ports::{free_tcp_ports, free_udp_ports};
-use processes::process::Process;
-use processes::wait::{TIMEOUT, wait_until};
+use processes::process::{self, Process};
+use processes::wait::{TIMEOUT, UNSAVED_TIME, run_for, wait_until};
 use replica::config::generate_secret;
 use rustix::process::Signal;
+use tempfile::TempDir;
 use test_support::program::build_examples;
 
 const UNIT: &str = include_str!("../../../../configs/systemd/my-service.service");
@@ -18,46 +20,186 @@ fn values(key: &str) -> impl Iterator<Item = &'static str> {
     UNIT.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// Starts the program of the README as the unit does. `state` stands for `/var/lib`.
-fn start(state: &Path, secret: &str) -> (Process, SocketAddr) {
-    let http = free_tcp_ports(1).unwrap()[0];
-    let quic = free_udp_ports(1).unwrap()[0].to_string();
-    let line = values("ExecStart").next().unwrap().replace("0.0.0.0:8080", &http.to_string());
-    let program = NodeProgram::at(build_examples(&["counter"]).unwrap().join("counter"));
-    let mut command = program.command(line.split(' ').skip(1));
-    for variable in values("Environment") {
-        let (name, value) = variable.split_once('=').unwrap();
-        command.env(name, value.replace("%S", state.to_str().unwrap()));
+/// Machines with the unit and the program of the README. Each machine is a seed.
+struct Machines {
+    program: NodeProgram,
+    secret: String,
+    /// Each stands for `/var/lib`.
+    states: Vec<TempDir>,
+    http: Vec<SocketAddr>,
+    quic: Vec<String>,
+}
+
+impl Machines {
+    fn new(count: usize) -> Self {
+        let machines = Self {
+            program: NodeProgram::at(build_examples(&["counter"]).unwrap().join("counter")),
+            secret: generate_secret(),
+            states: (0..count).map(|_| TempDir::new().unwrap()).collect(),
+            http: free_tcp_ports(count).unwrap(),
+            quic: free_udp_ports(count).unwrap().iter().map(ToString::to_string).collect(),
+        };
+        for (machine, state) in machines.states.iter().enumerate() {
+            // For a dynamic user, the directory is a link.
+            let private = state.path().join("private");
+            std::fs::create_dir(&private).unwrap();
+            std::os::unix::fs::symlink(private, machines.state_directory(machine)).unwrap();
+        }
+        machines
     }
-    command.envs([
-        ("REPLICA__CLUSTER__SECRET", secret),
-        ("REPLICA__CLUSTER__SEEDS", &quic),
-        ("REPLICA__NODE__LISTEN", &quic),
-        ("REPLICA__NODE__DRAIN_GRACE", "0s"),
-    ]);
-    let process = Process::start(&mut command).unwrap();
-    let ready = wait_until("ready", || Client::new().get_ok(http, "/health").is_ok());
-    ready.unwrap_or_else(|error| panic!("{error}\n{}", process.errors()));
-    (process, http)
+
+    fn state_directory(&self, machine: usize) -> PathBuf {
+        self.states[machine].path().join(values("StateDirectory").next().unwrap())
+    }
+
+    fn node_folder(&self, machine: usize) -> PathBuf {
+        self.state_directory(machine).read_dir().unwrap().next().unwrap().unwrap().path()
+    }
+
+    fn copy_node_folder(&self, from: usize, to: usize) {
+        let paths = [self.node_folder(from), self.state_directory(to)];
+        process::run(Command::new("cp").arg("-a").args(paths)).unwrap();
+    }
+
+    fn start(&self, machine: usize) -> Process {
+        let http = self.http[machine].to_string();
+        let line = values("ExecStart").next().unwrap().replace("0.0.0.0:8080", &http);
+        let mut command = self.program.command(line.split(' ').skip(1));
+        for variable in values("Environment") {
+            let (name, value) = variable.split_once('=').unwrap();
+            command.env(name, value.replace("%S", self.states[machine].path().to_str().unwrap()));
+        }
+        command.envs([
+            ("REPLICA__CLUSTER__SECRET", self.secret.as_str()),
+            ("REPLICA__CLUSTER__SEEDS", &self.quic.join(",")),
+            ("REPLICA__NODE__LISTEN", &self.quic[machine]),
+            ("REPLICA__NODE__DRAIN_GRACE", "0s"),
+        ]);
+        Process::start(&mut command).unwrap()
+    }
+
+    fn start_all(&self) -> Vec<Process> {
+        let processes = (0..self.http.len()).map(|machine| self.start(machine)).collect();
+        for machine in 0..self.http.len() {
+            self.wait_until_healthy(machine);
+        }
+        processes
+    }
+
+    fn wait_until_healthy(&self, machine: usize) {
+        self.wait_for_health(machine, |health| health.trim() == "ok");
+    }
+
+    fn wait_for_health(&self, machine: usize, condition: impl Fn(&str) -> bool) {
+        let health = || Client::new().get(self.http[machine], "/health");
+        wait_until("/health is as expected", || health().is_ok_and(|it| condition(&it.body)))
+            .unwrap_or_else(|error| panic!("{error}: {:?}", health()));
+    }
+
+    /// Waits until `/health` and the log blame the folder of the node.
+    fn wait_for_remedy(&self, machine: usize, process: &Process) {
+        let words = format!("{:?}. If that folder was copied", self.node_folder(machine));
+        self.wait_for_health(machine, |it| it.contains(&words) && !it.contains("certificate"));
+        process.wait_for_line(&words).unwrap();
+    }
+
+    fn sign_in(&self) -> Client {
+        let mut client = Client::new();
+        assert_eq!(client.post(self.http[0], "/login", "ada").unwrap().status, 200);
+        client
+    }
+
+    fn assert_signed_in(&self, client: &Client) {
+        for &http in &self.http {
+            let page = Client::with_jar(client.jar.clone()).get_ok(http, "/").unwrap().body;
+            assert!(page.starts_with("Hello, ada."), "{page}");
+        }
+    }
+}
+
+fn stop(process: &mut Process) {
+    process.signal(Signal::TERM).unwrap();
+    assert!(process.wait_for_exit(TIMEOUT).unwrap().success(), "{}", process.errors());
 }
 
 #[test]
 fn the_command_of_the_unit_keeps_sessions_in_its_state_directory() {
-    let state = tempfile::tempdir().unwrap();
-    // For a dynamic user, the directory is a link.
-    let private = state.path().join("private");
-    std::fs::create_dir(&private).unwrap();
-    let directory = state.path().join(values("StateDirectory").next().unwrap());
-    std::os::unix::fs::symlink(&private, directory).unwrap();
-    let secret = generate_secret();
-    let mut client = Client::new();
+    let machines = Machines::new(1);
+    let mut processes = machines.start_all();
+    let ada = machines.sign_in();
+    stop(&mut processes[0]);
+    assert!(machines.node_folder(0).is_dir());
 
-    let (mut process, http) = start(state.path(), &secret);
-    assert_eq!(client.post(http, "/login", "ada").unwrap().status, 200);
-    process.signal(Signal::TERM).unwrap();
-    assert!(process.wait_for_exit(TIMEOUT).unwrap().success(), "{}", process.errors());
-    assert!(private.read_dir().unwrap().next().is_some());
+    let _processes = machines.start_all();
+    machines.assert_signed_in(&ada);
+}
 
-    let (_process, http) = start(state.path(), &secret);
-    assert!(client.get_ok(http, "/").unwrap().body.starts_with("Hello, ada."));
+#[test]
+#[ignore = "long; `cargo x ci test` runs it"]
+fn users_stay_signed_in_over_a_deploy_and_a_crash_of_all_machines() {
+    let machines = Machines::new(3);
+    let mut processes = machines.start_all();
+    let ada = machines.sign_in();
+    for (machine, process) in processes.iter_mut().enumerate() {
+        stop(process);
+        *process = machines.start(machine);
+        machines.wait_until_healthy(machine);
+    }
+    machines.assert_signed_in(&ada);
+
+    run_for(UNSAVED_TIME);
+    for process in &mut processes {
+        process.kill().unwrap();
+    }
+    let _processes = machines.start_all();
+    machines.assert_signed_in(&ada);
+}
+
+#[test]
+fn machines_from_one_image_name_the_copied_folder_and_serve_without_it() {
+    let machines = Machines::new(2);
+    let mut template = machines.start(0);
+    template.wait_for_line("http://").unwrap();
+    stop(&mut template);
+    machines.copy_node_folder(0, 1);
+
+    let mut processes = [machines.start(0), machines.start(1)];
+    for (machine, process) in processes.iter().enumerate() {
+        machines.wait_for_remedy(machine, process);
+    }
+    for (machine, process) in processes.iter_mut().enumerate() {
+        stop(process);
+        std::fs::remove_dir_all(machines.node_folder(machine)).unwrap();
+    }
+    let _processes = machines.start_all();
+    machines.assert_signed_in(&machines.sign_in());
+}
+
+#[test]
+#[ignore = "long; `cargo x ci test` runs it"]
+fn a_node_that_its_clone_locks_out_names_the_copied_folder_and_returns() {
+    const ORIGINAL: usize = 1;
+    const CLONE: usize = 2;
+    let machines = Machines::new(3);
+    let _other = machines.start(0);
+    let mut original = machines.start(ORIGINAL);
+    machines.wait_for_health(ORIGINAL, |health| health.starts_with("ok"));
+    let ada = machines.sign_in();
+    stop(&mut original);
+    machines.copy_node_folder(ORIGINAL, CLONE);
+    let mut clone = machines.start(CLONE);
+    machines.wait_for_health(CLONE, |health| health.starts_with("ok"));
+
+    let original = machines.start(ORIGINAL);
+    let logged = original.wait_for_line("another process uses this node's name").unwrap();
+    let folder = format!("{:?}", machines.node_folder(ORIGINAL));
+    assert!(logged.contains(&folder), "{logged}");
+    machines.wait_for_health(ORIGINAL, |it| it.starts_with("unhealthy") && it.contains(&folder));
+
+    stop(&mut clone);
+    std::fs::remove_dir_all(machines.node_folder(CLONE)).unwrap();
+    let _clone = machines.start(CLONE);
+    machines.wait_until_healthy(ORIGINAL);
+    machines.wait_until_healthy(CLONE);
+    machines.assert_signed_in(&ada);
 }

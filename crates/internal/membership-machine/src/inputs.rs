@@ -15,6 +15,8 @@ pub const TICK: Duration = Duration::from_millis(100);
 pub struct LocalNode {
     /// The name in its certificate.
     pub name: MemberName,
+    /// What the operator must do if another process has that name.
+    pub same_name_remedy: String,
     /// Where the others reach it.
     pub address: String,
     /// True until the seeds or the answer of a peer have confirmed that address.

@@ -109,11 +109,11 @@ fn find_blocker(known: &Knowledge, view: &View) -> Option<String> {
     }
     // If this process joined again, it would replace the other one, which would then join again in
     // its turn.
-    let LocalNode { name, start, .. } = &known.local;
+    let LocalNode { name, start, same_name_remedy, .. } = &known.local;
     let other = view.members.iter().find(|it| it.name == *name && it.start != *start)?;
     Some(format!(
         "another process has joined as {name}, at {}: a restart of this node, or another node with \
-         its certificate; stop one of the two",
+         its name. Stop one of the two; {same_name_remedy}",
         other.address
     ))
 }

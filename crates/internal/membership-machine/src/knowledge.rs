@@ -47,7 +47,7 @@ pub enum Route {
 impl Knowledge {
     pub(crate) fn new(local: LocalNode, settings: Settings, record: MemberRecord) -> Self {
         Self {
-            seeds: Seeds::new(&local.name, &settings.seeds),
+            seeds: Seeds::new(&local.name, &local.same_name_remedy, &settings.seeds),
             local,
             settings,
             record,

@@ -71,6 +71,7 @@ impl SearchResults {
 #[derive(Debug)]
 pub(crate) struct Seeds {
     own: MemberName,
+    same_name_remedy: String,
     /// `cluster.seeds`.
     listed: Vec<String>,
     found: SearchResults,
@@ -79,9 +80,10 @@ pub(crate) struct Seeds {
 }
 
 impl Seeds {
-    pub(crate) fn new(own: &MemberName, listed: &[String]) -> Self {
+    pub(crate) fn new(own: &MemberName, same_name_remedy: &str, listed: &[String]) -> Self {
         Self {
             own: own.clone(),
+            same_name_remedy: same_name_remedy.to_owned(),
             listed: listed.to_vec(),
             found: SearchResults::default(),
             dismissed: BTreeSet::new(),
@@ -269,6 +271,7 @@ impl Seeds {
     pub(crate) fn missing(&self) -> Option<String> {
         let mut problems = Vec::new();
         let mut unanswered = Vec::new();
+        let mut with_same_name = Vec::new();
         let mut by_cause: BTreeMap<&String, Vec<&SocketAddr>> = BTreeMap::new();
         let addresses = self.addresses();
         let has_node = |is_v4: bool| {
@@ -279,11 +282,7 @@ impl Seeds {
             match answer {
                 Answer::Node(_) => {}
                 Answer::Refused(why) => problems.push(why.clone()),
-                Answer::SameName => problems.push(format!(
-                    "another process runs as {} at {address}: give each node its own node.name, or \
-                     its own certificate with `replica-node cert node`",
-                    self.own
-                )),
+                Answer::SameName => with_same_name.push(address),
                 // A name such as `localhost` has both families, and a node may serve only one.
                 Answer::Closed if !has_node(address.is_ipv4()) && has_node(address.is_ipv6()) => {}
                 Answer::Silent | Answer::Closed => match self.found.causes.get(address) {
@@ -291,6 +290,14 @@ impl Seeds {
                     None => unanswered.push(address),
                 },
             }
+        }
+        if !with_same_name.is_empty() {
+            problems.push(format!(
+                "another process runs as {} at {}: {}",
+                self.own,
+                joined(with_same_name),
+                self.same_name_remedy
+            ));
         }
         for (cause, addresses) in by_cause {
             problems.push(format!("cannot reach {}: {cause}", joined(addresses)));
@@ -332,7 +339,7 @@ mod tests {
             answers.iter().map(|(at, answer)| (at.parse().unwrap(), answer.clone())).collect();
         let seed: String = "app:7".parse().unwrap();
         let resolved = [(seed.clone(), answers.keys().copied().collect())].into();
-        let mut seeds = Seeds::new(&"a".into(), &[seed]);
+        let mut seeds = Seeds::new(&"a".into(), "", &[seed]);
         seeds.handle_found(SearchResults { resolved, answers, ..SearchResults::default() }, "");
         seeds
     }

@@ -146,6 +146,8 @@ pub struct Config {
     layers: Layers,
     /// Warnings about a file or variables that exist, but were not read.
     unread: Vec<String>,
+    /// The folder in `persistence.dir` that gives this node its name, unless the name is configured.
+    naming_folder: Option<PathBuf>,
 }
 
 impl Config {
@@ -333,6 +335,7 @@ impl Config {
             program: Program::default(),
             layers,
             unread: Vec::new(),
+            naming_folder: None,
         })
     }
 
@@ -367,10 +370,24 @@ impl Config {
         &self.node
     }
 
-    /// Names a node whose name is arbitrary.
+    /// Names a node whose name is arbitrary after its folder in `persistence.dir`.
     pub(crate) fn adopt_name(&mut self, name: NodeName) {
         debug_assert!(self.has_arbitrary_name());
+        self.naming_folder = self.persistence.dir.as_ref().map(|dir| dir.join(name.as_str()));
         self.node.name = Some(name);
+    }
+
+    /// What to do if another process has the name of this node.
+    pub(crate) fn same_name_remedy(&self) -> String {
+        match &self.naming_folder {
+            Some(folder) => format!(
+                "this node is named after its folder {folder:?}. If that folder was copied, as in \
+                 a machine image, stop the node on each copy, delete the folder there, and start \
+                 the node again"
+            ),
+            None if self.has_secret() => "give each node its own node.name".to_owned(),
+            None => "give each node its own certificate with `replica-node cert node`".to_owned(),
+        }
     }
 
     /// True if the node may issue its certificate for any name.

@@ -121,7 +121,7 @@ impl Replica {
         if let Some(reason) = self.shared.fatal.borrow().clone() {
             return Health::Unhealthy { reason };
         }
-        if let Some(reason) = driver.exclusion() {
+        if let Some(reason) = driver.exclusion(&self.shared.config) {
             return Health::Unhealthy { reason };
         }
         if let Some(risk) = risks.iter().find(|risk| risk.kind == RiskKind::TooSmall) {

@@ -259,6 +259,7 @@ pub(super) fn local(name: &str) -> LocalNode {
     let address = format!("192.0.2.{}:7", name.as_bytes()[0].wrapping_sub(b'a').wrapping_add(1));
     LocalNode {
         name: name.into(),
+        same_name_remedy: "give each node its own node.name".to_owned(),
         address,
         is_address_guessed: false,
         zone: "".into(),

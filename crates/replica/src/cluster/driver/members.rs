@@ -14,7 +14,7 @@ use super::{Driver, MembershipEvent};
 use crate::cluster::peers::{
     ClusterState, ConnectedProcess, Mismatch, member_incarnation, member_name, name_in_use,
 };
-use crate::config::describe_cluster;
+use crate::config::{Config, describe_cluster};
 use crate::limits::SHARDS;
 
 impl Driver {
@@ -156,10 +156,10 @@ impl Driver {
 
     /// Why this process must not be ready: it would serve beside a cluster that refuses it.
     // Rule no-second-cluster (G11).
-    pub(crate) fn exclusion(&self) -> Option<String> {
+    pub(crate) fn exclusion(&self, config: &Config) -> Option<String> {
         let peers = self.endpoint.status();
         if let Some(reason) = name_in_use(&peers) {
-            return Some(reason);
+            return Some(format!("{reason}; {}", config.same_name_remedy()));
         }
         // With seeds, the membership machine founds no cluster in this case.
         if !self.peers.is_fixed() {

@@ -104,10 +104,7 @@ pub(crate) fn name_in_use(peers: &[transport::PeerStatus]) -> Option<String> {
         return None;
     }
     let why = refused_by.first()?.last_error.as_deref().unwrap_or_default();
-    Some(format!(
-        "another process uses this node's certificate ({why}): stop one of the two, or issue it \
-         its own certificate with `replica-node cert node`"
-    ))
+    Some(format!("another process uses this node's name ({why}), so one of the two must stop"))
 }
 
 pub(super) fn hello(incarnation: Incarnation, copies: Copies, view_hash: u64) -> Hello {

@@ -80,9 +80,11 @@ impl Shared {
     }
 }
 
-/// Logs each risk when it begins or changes, until the node stops.
+/// Logs each risk, and why the cluster excludes this node, when it begins or changes. Ends when the
+/// node stops.
 pub(crate) async fn watch_risks(shared: Weak<Shared>) {
     let mut logged: Vec<Risk> = Vec::new();
+    let mut logged_exclusion = None;
     let mut next = tokio::time::Instant::now() + WATCH_INTERVAL;
     loop {
         tokio::time::sleep_until(next).await;
@@ -102,5 +104,12 @@ pub(crate) async fn watch_risks(shared: Weak<Shared>) {
             }
         }
         logged = risks;
+        let exclusion = shared.driver.exclusion(&shared.config);
+        if exclusion != logged_exclusion
+            && let Some(reason) = &exclusion
+        {
+            tracing::warn!("{reason}");
+        }
+        logged_exclusion = exclusion;
     }
 }
