@@ -12,10 +12,13 @@ ARG PROFILE=dist
 WORKDIR /src
 COPY . .
 RUN sh scripts/packaging/static.sh "$PROFILE" /replica-node
+RUN mkdir /sessions
 
 # `cargo x dist` builds its image with this stage too.
 FROM ${RUN_IMAGE}
 COPY --from=build /replica-node /usr/local/bin/replica-node
+# Docker gives a new volume the owner of this folder. Without the folder, only root could write there.
+COPY --from=build --chown=65532:65532 /sessions /var/lib/sessions
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/replica-node"]
 CMD ["run"]

@@ -85,6 +85,7 @@ build_archive() {
 # instead of from the first stage. That stage runs nothing, so it needs no emulator.
 build_image() {
     local earlier
+    mkdir "$work/$1/sessions"
     earlier=$(docker image inspect --format '{{.Id}}' "$image" 2>/dev/null) || earlier=
     {
         echo "FROM scratch"

@@ -33,9 +33,10 @@ check_dashboard() {
     debian prometheus prometheus && cargo x cluster --scenario dashboard
 }
 
-# `cargo test` runs the command of the unit. systemd only warns about an unknown key.
+# The tests run the command of the unit. systemd only warns about an unknown key.
 check_systemd() {
     local unit=$TOOLS/my-service.service warnings
+    cargo test --workspace --test cluster systemd:: -- --include-ignored || return
     debian systemd-analyze systemd || return
     sed 's|/usr/local/bin/my-service|/bin/true|' configs/systemd/my-service.service >"$unit"
     mkdir -p "$unit.d" && cp configs/systemd/tomcat-node.conf "$unit.d"
@@ -58,9 +59,9 @@ with_both_composes() {
     local test=(cargo x compose test "$@")
     debian docker docker.io &&
         conda compose-1 docker-compose=1 'docker-py<7' 'requests<2.32' 'urllib3<2' &&
-        conda compose-2 docker-compose=2 &&
+        conda compose-5 docker-compose=5 &&
         CI=true PATH="$TOOLS/compose-1/bin:$PATH" "${test[@]}" --mode all-to-all &&
-        CI=true PATH="$TOOLS/compose-2/bin:$PATH" "${test[@]}" --mode primary-backup
+        CI=true PATH="$TOOLS/compose-5/bin:$PATH" "${test[@]}" --mode primary-backup
 }
 
 check_docker() {

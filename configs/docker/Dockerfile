@@ -8,9 +8,12 @@ FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked
+RUN mkdir /sessions
 
 FROM ${RUN_IMAGE}
 COPY --from=build /src/target/release/my-service /usr/local/bin/my-service
+# Docker gives a new volume the owner of this folder. Without the folder, only root could write there.
+COPY --from=build --chown=65532:65532 /sessions /var/lib/sessions
 USER 65532:65532
 EXPOSE 8080 7001/udp
 # Without a shell, which would keep SIGTERM from the service.

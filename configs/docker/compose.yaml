@@ -1,7 +1,7 @@
 # Your service behind HAProxy, on http://127.0.0.1:8080. Copy this folder's files into your package:
 #
 #   echo "REPLICA_SECRET=$(openssl rand -hex 32)" > .env    # keep it out of git
-#   docker compose up -d --scale app=3
+#   docker compose up -d --build
 
 services:
   app:
@@ -10,12 +10,20 @@ services:
       args:
         BUILD_IMAGE: "${BUILD_IMAGE:-rust:1-bookworm}"
         RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
+    # Change the number here, and not with --scale: after a stop, the sessions may not return until as
+    # many containers run as before. So lower it while they run, and not as part of a deploy.
+    deploy:
+      replicas: 3
     environment:
       REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
       # Not "app": on a network that projects share, that name lists the containers of all of them.
       REPLICA__CLUSTER__SEEDS: &nodes "${COMPOSE_PROJECT_NAME:-app}-nodes"
+      # A deploy stops all containers at once, so without this it would sign everybody out.
+      REPLICA__PERSISTENCE__DIR: /var/lib/sessions
       # Only to try it without HTTPS.
       #REPLICA__SESSION__COOKIE__SECURE: "false"
+    # Each container locks a folder of its own in this volume.
+    volumes: ["sessions:/var/lib/sessions"]
     # Keep this entry if you add the network of a proxy.
     networks:
       default:
@@ -26,10 +34,9 @@ services:
     restart: unless-stopped
     # The default of 10 s leaves little time to hand over many sessions.
     stop_grace_period: 2m
-    # Applies if you add a `test` here, or a HEALTHCHECK to the image.
-    healthcheck:
-      # A first start may wait over two minutes for other nodes, and Docker's default allows 90 s.
-      start_period: 5m
+    # If your image has a HEALTHCHECK: a first start may wait over two minutes for other nodes, and
+    # Docker's default allows 90 s.
+    #healthcheck: {start_period: 5m}
 
   balancer:
     image: "${BALANCER_IMAGE:-haproxy:lts}"
@@ -39,3 +46,6 @@ services:
     volumes: ["./haproxy.cfg:/etc/haproxy.cfg:ro"]
     ports: ["${LISTEN:-127.0.0.1:8080}:8080"]
     restart: unless-stopped
+
+volumes:
+  sessions:

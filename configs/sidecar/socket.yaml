@@ -18,6 +18,8 @@ x-node: &node
     REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-node1,${COMPOSE_PROJECT_NAME:-app}-node2"
     REPLICA__RESP__LISTEN: "unix:/run/replica/resp.sock"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
+    # A new image or setting stops all nodes at once, so without this it would sign everybody out.
+    REPLICA__PERSISTENCE__DIR: /var/lib/sessions
   # Sessions may take half of it.
   mem_limit: 1g
   read_only: true
@@ -40,11 +42,11 @@ x-socket: &socket
 services:
   node1:
     <<: *node
-    volumes: ["socket1:/run/replica"]
+    volumes: ["socket1:/run/replica", "sessions1:/var/lib/sessions"]
     networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node1"]}}
   node2:
     <<: *node
-    volumes: ["socket2:/run/replica"]
+    volumes: ["socket2:/run/replica", "sessions2:/var/lib/sessions"]
     networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node2"]}}
   app1: {<<: *app, volumes: ["socket1:/run/replica"], depends_on: [node1]}
   app2: {<<: *app, volumes: ["socket2:/run/replica"], depends_on: [node2]}
@@ -52,3 +54,5 @@ services:
 volumes:
   socket1: *socket
   socket2: *socket
+  sessions1:
+  sessions2:

@@ -28,6 +28,8 @@ x-node: &node
     REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-pod1,${COMPOSE_PROJECT_NAME:-app}-pod2"
     REPLICA__RESP__LISTEN: "127.0.0.1:6379"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
+    # A new image or setting stops all nodes at once, so without this it would sign everybody out.
+    REPLICA__PERSISTENCE__DIR: /var/lib/sessions
   # Sessions may take half of it.
   mem_limit: 1g
   read_only: true
@@ -47,7 +49,11 @@ services:
   # `ports` and `networks` belong here.
   pod1: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod1"]}}}
   pod2: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod2"]}}}
-  node1: {<<: *node, network_mode: "service:pod1"}
-  node2: {<<: *node, network_mode: "service:pod2"}
+  node1: {<<: *node, network_mode: "service:pod1", volumes: ["sessions1:/var/lib/sessions"]}
+  node2: {<<: *node, network_mode: "service:pod2", volumes: ["sessions2:/var/lib/sessions"]}
   app1: {<<: *app, network_mode: "service:pod1", depends_on: [node1]}
   app2: {<<: *app, network_mode: "service:pod2", depends_on: [node2]}
+
+volumes:
+  sessions1:
+  sessions2:

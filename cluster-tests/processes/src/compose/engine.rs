@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const HTTP_PORT: &str = "8080";
 
-/// Both ways to start Compose. The first one may be version 1 or 2.
+/// Both ways to start Compose. The first one may be of any version.
 const COMPOSE_COMMANDS: [&[&str]; 2] = [&["docker-compose"], &["docker", "compose"]];
 
 /// From now on, only commands that clean up run.
@@ -37,6 +37,7 @@ static RUNNING_COMMANDS: AtomicUsize = AtomicUsize::new(0);
 #[derive(Debug, Clone)]
 pub struct Engine {
     compose: &'static [&'static str],
+    is_compose_1: bool,
     pub versions: String,
 }
 
@@ -58,7 +59,7 @@ impl Engine {
              docker-compose",
         )?;
         let versions = format!("engine {}, Compose {}", server.trim(), version.trim());
-        Ok(Self { compose, versions })
+        Ok(Self { compose, is_compose_1: version.starts_with("1."), versions })
     }
 
     /// Runs a `docker` command and returns its output.
@@ -69,6 +70,19 @@ impl Engine {
     /// Runs a Compose command, with variables for `compose.yaml`.
     pub(super) fn compose(&self, args: &[&str], variables: &[(&str, String)]) -> Result<String> {
         run(&[self.compose, args].concat(), variables)
+    }
+
+    /// The arguments of Compose that start a project. Version 1 cannot wait for the containers.
+    pub(super) const fn up(&self) -> [&'static str; 2] {
+        ["up", if self.is_compose_1 { "-d" } else { "--wait" }]
+    }
+
+    /// Kills containers at the same time, and starts them again.
+    pub(super) fn kill_and_start(&self, containers: &[&str]) -> Result<()> {
+        for command in ["kill", "wait", "start"] {
+            self.docker(&[&[command], containers].concat())?;
+        }
+        Ok(())
     }
 
     /// The HTTP address of a container on this machine. It changes with each start.

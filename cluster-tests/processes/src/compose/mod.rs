@@ -57,13 +57,13 @@ pub enum ContainerScenario {
     Drain,
     /// An operator changes the mode, and changes it back
     ModeChange,
-    /// The files of configs/docker build the program of the README, which is scaled from 3 to 5 and
-    /// 2 containers behind HAProxy
+    /// The files of configs/docker build the program of the README, which runs behind HAProxy; users
+    /// stay signed in from 3 to 5 to 3 containers, and over a deploy, a crash of all, and down and up
     Recipe,
     /// The archive, the wheel and the image of `cargo x dist` are installed, and serve sessions
     Install,
     /// configs/node.Dockerfile builds the image of configs/sidecar/socket.yaml; sessions survive
-    /// restarts of applications and nodes
+    /// restarts of applications and nodes, a deploy, a crash of all, and down and up
     SidecarSocket,
     /// The same with configs/sidecar/tcp.yaml
     SidecarTcp,
@@ -101,7 +101,7 @@ impl ContainerScenario {
         match self {
             Self::Login => login::login(run, &mut start(FOUNDERS)?),
             Self::Scale => scale::scale(run, engine, folders),
-            Self::Recipe => recipe::scale_under_load(run, engine, folders),
+            Self::Recipe => recipe::operate(run, engine, folders),
             Self::Install => install::install(run, engine, folders, options),
             Self::SidecarSocket => sidecar::restart(run, engine, folders, &sidecar::SOCKET),
             Self::SidecarTcp => sidecar::restart(run, engine, folders, &sidecar::TCP),

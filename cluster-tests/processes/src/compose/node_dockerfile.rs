@@ -25,7 +25,7 @@ test "$1 $2 $3 $4" = "rustc --locked --profile dist" -a -f Cargo.toml &&
 pub(super) fn build(engine: &Engine, scope: &Scope<'_>, folders: &BuildFolders) -> Result<String> {
     let base = tempfile::tempdir()?;
     let root = base.path().join("root");
-    copy_installed(&["sh", "cp", "dirname", "sed", "sha256sum"], &root)?;
+    copy_installed(&["sh", "cp", "dirname", "mkdir", "sed", "sha256sum"], &root)?;
     write_script(&root.join("bin/cargo"), CARGO)?;
     compile_node(folders, &root.join("built"))?;
     let argument = format!("BUILD_IMAGE={}", scope.build_image("rust", base.path(), "")?);

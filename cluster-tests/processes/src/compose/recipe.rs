@@ -19,10 +19,15 @@ use super::image::{
 use super::scope::Scope;
 use crate::client::Client;
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
-use crate::wait::{IsOver, in_background, wait_for_within};
+use crate::wait::{IsOver, UNSAVED_TIME, in_background, run_for, wait_for_within};
 
-const SIZES: [usize; 3] = [3, 5, 2];
+/// The number of containers in the recipe.
+const REPLICAS: usize = 3;
 
+/// Users who sign in at the start, and visit once after each step.
+const USERS: usize = 30;
+
+/// Users who visit all the time while the service is scaled.
 const VISITORS: usize = 4;
 
 const THINK_TIME: Duration = Duration::from_millis(20);
@@ -57,7 +62,7 @@ struct Project<'e> {
     mode: &'static str,
 }
 
-pub(super) fn scale_under_load(
+pub(super) fn operate(
     run: &ScenarioRun<'_>,
     engine: &Engine,
     folders: &BuildFolders,
@@ -67,40 +72,63 @@ pub(super) fn scale_under_load(
         Project { engine, scope, folder: tempfile::tempdir()?, mode: run.settings.mode.name() };
     run.status.step("building the images");
     project.create(run.program.run(["secret"])?.trim(), folders)?;
-    project.scale(SIZES[0])?;
-    let balancer = engine.published(project.compose(&["ps", "-q", "balancer"])?.trim())?;
-    project.wait_until_balanced(balancer, SIZES[0])?;
-    let (visits, scaled) = in_background(
-        VISITORS,
-        |number, is_over| visit(balancer, &format!("u{number}"), is_over),
-        || {
-            SIZES[1..].iter().try_for_each(|&size| {
-                run.status.step(&format!("scaling to {size}"));
-                project.scale(size)?;
-                project.wait_until_balanced(balancer, size)
-            })
-        },
-    );
-    scaled?;
+    project.compose(&engine.up())?;
+    let balancer = project.wait_until_balanced(REPLICAS)?;
+    let mut users = Vec::new();
+    for number in 0..USERS {
+        users.push(User::sign_in(balancer, format!("user{number}"))?);
+    }
+    // After the first step, the volume has more folders than the service has containers.
+    let steps: [(&str, usize, &dyn Fn() -> Result<()>); 5] = [
+        ("scaling to 5 and back", REPLICAS, &|| project.scale_under_load(&[5, REPLICAS])),
+        ("a deploy", REPLICAS, &|| project.deploy()),
+        ("a crash of all containers", REPLICAS, &|| project.crash()),
+        ("down and up", REPLICAS, &|| project.down_and_up()),
+        ("scaling to 2", 2, &|| project.scale_under_load(&[2])),
+    ];
+    for (name, size, step) in steps {
+        run.status.step(name);
+        step()
+            .and_then(|()| project.check_users(&mut users, size))
+            .with_context(|| format!("after {name}:\n{}", project.logs()))?;
+    }
     let mut report = run.new_report();
-    report.sessions = VISITORS as u64;
-    report.writes = visits.into_iter().sum::<Result<u64>>().with_context(|| project.logs())?;
+    report.sessions = USERS as u64;
+    report.writes = users.iter().map(|user| user.visits).sum();
     Ok(report)
 }
 
-/// Signs in, and checks that every visit is counted once. Returns their number.
-fn visit(balancer: SocketAddr, user: &str, is_over: IsOver<'_>) -> Result<u64> {
-    let mut client = Client::new();
-    let response = client.post(balancer, "/login", user)?;
-    ensure!(response.status == 200, "{response:?}");
-    let mut visits = 0;
+struct User {
+    name: String,
+    client: Client,
+    visits: u64,
+}
+
+impl User {
+    fn sign_in(balancer: SocketAddr, name: String) -> Result<Self> {
+        let mut client = Client::new();
+        let response = client.post(balancer, "/login", &name)?;
+        ensure!(response.status == 200, "{response:?}");
+        Ok(Self { name, client, visits: 0 })
+    }
+
+    /// Checks that the user is signed in, and that every visit is counted once.
+    fn visit(&mut self, balancer: SocketAddr) -> Result<()> {
+        self.visits += 1;
+        let expected = format!("Hello, {}. Visit {},", self.name, self.visits);
+        let page = self.client.get_ok(balancer, "/")?.body;
+        ensure!(page.starts_with(&expected), "expected {expected:?}, got {page:?}");
+        Ok(())
+    }
+}
+
+fn browse(balancer: SocketAddr, number: usize, is_over: IsOver<'_>) -> Result<()> {
+    let mut user = User::sign_in(balancer, format!("visitor{number}"))?;
     while !is_over() {
-        visits += 1;
-        let page = client.get_ok(balancer, "/")?.body;
-        ensure!(page.starts_with(&format!("Hello, {user}. Visit {visits},")), "{visits}: {page}");
+        user.visit(balancer)?;
         std::thread::sleep(THINK_TIME);
     }
-    Ok(visits)
+    Ok(())
 }
 
 impl Project<'_> {
@@ -137,22 +165,73 @@ impl Project<'_> {
         self.scope.name_of(&format!("base:{stage}"))
     }
 
-    fn scale(&self, size: usize) -> Result<()> {
-        self.compose(&["up", "-d", "--scale", &format!("app={size}")]).map(drop)
+    /// No request may fail.
+    fn scale_under_load(&self, sizes: &[usize]) -> Result<()> {
+        let balancer = self.wait_until_balanced(REPLICAS)?;
+        let (visitors, scaled) = in_background(
+            VISITORS,
+            |number, is_over| browse(balancer, number, is_over),
+            || sizes.iter().try_for_each(|&size| self.scale(size)),
+        );
+        scaled?;
+        visitors.into_iter().collect()
     }
 
-    /// Waits until the latest requests went to exactly this many containers, and succeeded.
-    fn wait_until_balanced(&self, balancer: SocketAddr, size: usize) -> Result<()> {
+    fn scale(&self, size: usize) -> Result<()> {
+        let file = fs::read_to_string(recipe("docker/compose.yaml"))?
+            .replace(&format!("replicas: {REPLICAS}"), &format!("replicas: {size}"));
+        fs::write(self.folder.path().join("compose.yaml"), file)?;
+        self.compose(&["up", "-d"])?;
+        self.wait_until_balanced(size).map(drop)
+    }
+
+    fn deploy(&self) -> Result<()> {
+        let dockerfile = self.folder.path().join("Dockerfile");
+        fs::write(&dockerfile, fs::read_to_string(&dockerfile)? + "ENV VERSION=2\n")?;
+        let old = self.compose(&["ps", "-q", "app"])?;
+        self.compose(&[&self.engine.up()[..], &["--build"]].concat())?;
+        let new = self.compose(&["ps", "-q", "app"])?;
+        ensure!(!new.lines().any(|id| old.contains(id)), "an old container still runs");
+        Ok(())
+    }
+
+    fn crash(&self) -> Result<()> {
+        run_for(UNSAVED_TIME);
+        let containers = self.compose(&["ps", "-q", "app"])?;
+        self.engine.kill_and_start(&containers.lines().collect::<Vec<_>>())
+    }
+
+    fn down_and_up(&self) -> Result<()> {
+        self.compose(&["down"])?;
+        self.compose(&self.engine.up()).map(drop)
+    }
+
+    fn check_users(&self, users: &mut [User], size: usize) -> Result<()> {
+        let balancer = self.wait_until_balanced(size)?;
+        for user in users {
+            // The balancer may have closed the idle connection.
+            user.client = Client::with_jar(user.client.jar.clone());
+            user.visit(balancer)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the latest requests went to exactly this many containers, which report no risk.
+    /// Returns the address of the balancer.
+    fn wait_until_balanced(&self, size: usize) -> Result<SocketAddr> {
         let container = self.compose(&["ps", "-q", "balancer"])?;
+        let balancer = self.engine.published(container.trim())?;
         let requests = 4 * size;
         let poll = || {
-            (0..requests)
-                .try_for_each(|_| Client::new().get_ok(balancer, "/health").map(drop))
-                .ok()?;
+            for _ in 0..requests {
+                if Client::new().get_ok(balancer, "/health").ok()?.body.trim() != "ok" {
+                    return None;
+                }
+            }
             let tail = format!("--tail={requests}");
             let log = self.engine.docker(&["logs", &tail, container.trim()]).ok()?;
             let servers = log.split(' ').filter(|word| word.starts_with("nodes/app"));
-            (servers.collect::<BTreeSet<_>>().len() == size).then_some(())
+            (servers.collect::<BTreeSet<_>>().len() == size).then_some(balancer)
         };
         wait_for_within(&format!("{size} containers serve"), TIMEOUT, POLL_INTERVAL, poll)
             .with_context(|| self.logs())

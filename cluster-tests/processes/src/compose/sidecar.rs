@@ -1,4 +1,4 @@
-//! Runs a recipe of `configs/sidecar` as a user does, and restarts its containers.
+//! Runs a recipe of `configs/sidecar` as a user does, and restarts and replaces its containers.
 //!
 //! The application is the web server of BusyBox, which passes each request to its session store with
 //! `redis-cli`. Requests come from a container in the place of the balancer.
@@ -15,11 +15,13 @@ use super::image::{BuildFolders, copy, copy_installed, path_text, write_script};
 use super::node_dockerfile;
 use super::scope::Scope;
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
-use crate::wait::wait_for_within;
+use crate::wait::{UNSAVED_TIME, run_for, wait_for_within};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+const INSTANCES: [&str; 4] = ["node1", "node2", "app1", "app2"];
 
 /// The user and the group of the application. The node has another user.
 const APP_USER: u32 = 33;
@@ -79,13 +81,16 @@ pub(super) fn restart(
     run.status.step("building the images");
     project.create(run, folders)?;
     run.status.step("starting the containers");
-    project.compose(&["up", "-d"])?;
-    let steps: [(&str, &dyn Fn() -> Result<()>); 5] = [
+    project.compose(&engine.up())?;
+    let steps: [(&str, &dyn Fn() -> Result<()>); 8] = [
         ("the start", &|| Ok(())),
         ("a restart of an application", &|| project.kill_and_start("app1")),
         ("a restart of a node", &|| project.kill_and_start("node1")),
         ("the exit of an application", &|| project.end("app2", &["busybox", "kill", "1"])),
         ("the exit of a node", &|| project.end("node2", &["replica-node", "drain"])),
+        ("a deploy", &|| project.deploy()),
+        ("a crash of all applications and nodes", &|| project.crash()),
+        ("down and up", &|| project.down_and_up()),
     ];
     let mut sessions = Vec::new();
     for (name, step) in steps {
@@ -114,16 +119,19 @@ impl Project<'_> {
         );
         let app = self.scope.build_image("app", context.path(), &lines)?;
 
+        let pod = self.scope.name_of("pod");
+        self.engine.docker(&["tag", &app, &pod])?;
+
         let secret = run.program.run(["secret"])?;
         let variables = format!(
             "REPLICA_SECRET={}\nNODE_IMAGE={node}\nAPP_IMAGE={app}\nAPP_GROUP={APP_USER}\n\
-             POD_IMAGE={app}\n",
+             POD_IMAGE={pod}\n",
             secret.trim()
         );
         let folder = self.folder.path();
         fs::write(folder.join(".env"), variables)?;
         copy(&recipe(self.recipe.file), &folder.join("compose.yaml"))?;
-        let additions = self.additions(&app, run.settings.mode.name());
+        let additions = self.additions(&pod, run.settings.mode.name());
         Ok(fs::write(folder.join("override.yaml"), additions.to_string())?)
     }
 
@@ -132,11 +140,11 @@ impl Project<'_> {
         let labelled = json!({"labels": {"replica.compose": "yes"}});
         let mut file = json!({"networks": {"default": labelled}});
         let services = &mut file["services"];
-        for service in [&["app1", "app2", "node1", "node2", "client"], self.recipe.pods].concat() {
+        for service in [&INSTANCES[..], &["client"], self.recipe.pods].concat() {
             services[service] = labelled.clone();
             services[service]["container_name"] = json!(self.scope.name_of(service));
         }
-        for app in ["app1", "app2"] {
+        for app in ["app1", "app2", "client"] {
             // As process 1, the web server would ignore SIGTERM.
             services[app]["init"] = json!(true);
         }
@@ -149,10 +157,42 @@ impl Project<'_> {
     }
 
     fn kill_and_start(&self, service: &str) -> Result<()> {
-        let container = self.scope.name_of(service);
-        self.engine.docker(&["kill", &container])?;
-        self.engine.docker(&["wait", &container])?;
-        self.engine.docker(&["start", &container]).map(drop)
+        self.engine.kill_and_start(&[&self.scope.name_of(service)])
+    }
+
+    /// Gives the applications and the nodes new images.
+    fn deploy(&self) -> Result<()> {
+        let path = self.folder.path().join(".env");
+        let mut variables = fs::read_to_string(&path)?;
+        for part in ["app", "node"] {
+            let image = self.scope.name_of(part);
+            let next = format!("{image}:2");
+            self.engine.docker(&["tag", &image, &next])?;
+            variables = variables.replace(&image, &next);
+        }
+        fs::write(path, variables)?;
+        let old = self.instances()?;
+        self.compose(&["up", "-d"])?;
+        ensure!(
+            !self.instances()?.lines().any(|id| old.contains(id)),
+            "an old container still runs"
+        );
+        Ok(())
+    }
+
+    fn crash(&self) -> Result<()> {
+        run_for(UNSAVED_TIME);
+        self.engine.kill_and_start(&self.instances()?.lines().collect::<Vec<_>>())
+    }
+
+    fn down_and_up(&self) -> Result<()> {
+        self.compose(&["down"])?;
+        self.compose(&["up", "-d"]).map(drop)
+    }
+
+    /// The ids of the containers of [`INSTANCES`], one on each line.
+    fn instances(&self) -> Result<String> {
+        self.compose(&[&["ps", "-q"], &INSTANCES[..]].concat())
     }
 
     /// Makes a container exit by itself, and waits until the engine has started it again.
