@@ -41,10 +41,11 @@ manifest service.yaml "\
 # What deployment.yaml, statefulset.yaml and sidecar.yaml need. Apply this file and one of them:
 #
 #   kubectl create secret generic my-service --from-literal=secret=\"\$(openssl rand -hex 32)\"
-#   kubectl apply -f service.yaml -f deployment.yaml" \
+#   kubectl apply -f service.yaml -f statefulset.yaml" \
     --show-only=templates/service.yaml --show-only=templates/disruption-budget.yaml
 manifest deployment.yaml "\
-# Nodes without a disk: sessions survive while a pod runs. It needs service.yaml." \
+# Nodes without a disk: a crash of all pods signs everybody out, unlike with statefulset.yaml. It
+# needs service.yaml." \
     --show-only=templates/workload.yaml
 manifest statefulset.yaml "\
 # Nodes with a disk: sessions also survive a stop of all pods. It needs service.yaml.
@@ -53,7 +54,8 @@ manifest statefulset.yaml "\
     --show-only=templates/workload.yaml --set=persistence.enabled=true
 manifest sidecar.yaml "\
 # An application in any language, with a node beside it that speaks the Redis protocol. It needs
-# service.yaml, and Kubernetes 1.30 or later." \
+# service.yaml, and Kubernetes 1.30 or later. The nodes have no disk: sessions survive a crash of
+# all applications, but a stop of all pods signs everybody out." \
     --show-only=templates/workload.yaml "$SIDECAR" --set=resources=null
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' ../Cargo.toml)

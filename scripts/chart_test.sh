@@ -252,6 +252,16 @@ lacks "runAsUser"
 helm template "$scratch/parent" --set=replica.enabled=false | flatten
 lacks "kind:"
 
+# `helm template` leaves the notes out, so a copy of the chart renders them as an object.
+cp -r configs/helm "$scratch/notes"
+cp configs/helm/templates/NOTES.txt "$scratch/notes/files"
+echo 'notes: {{ tpl (.Files.Get "files/NOTES.txt") . | quote }}' >"$scratch/notes/templates/notes.yaml"
+values="NOTES.txt"
+helm template "$scratch/notes" --values="$scratch/image.yaml" | flatten
+has "persistence is off, so everybody is signed out"
+helm template "$scratch/notes" --values="$scratch/image.yaml" --set=persistence.enabled=true | flatten
+lacks "persistence is off"
+
 # Each block of YAML in the manual is a file of values.
 awk -v folder="$scratch" '/^```$/ {file = ""} file {print >file} /^```yaml$/ {file = folder "/manual-" NR}' \
     docs/operate/kubernetes.md

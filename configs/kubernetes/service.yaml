@@ -1,7 +1,7 @@
 # What deployment.yaml, statefulset.yaml and sidecar.yaml need. Apply this file and one of them:
 #
 #   kubectl create secret generic my-service --from-literal=secret="$(openssl rand -hex 32)"
-#   kubectl apply -f service.yaml -f deployment.yaml
+#   kubectl apply -f service.yaml -f statefulset.yaml
 #
 # scripts/chart.sh renders this file from the chart in configs/helm.
 ---
