@@ -24,14 +24,15 @@ struct Arguments {
     /// Runs only the plan with this name.
     #[arg(long)]
     only: Option<String>,
-    /// Time limit per plan, in seconds.
-    #[arg(long, default_value_t = 600)]
-    seconds: u64,
+    /// Time limit per plan, in seconds. A plan that reaches it fails. Default: none.
+    #[arg(long)]
+    seconds: Option<u64>,
 }
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let mut failed = false;
+    let mut has_run = false;
     println!(
         "{:<10} {:>5} {:>5} {:>10} {:>8}  states per level",
         "plan", "nodes", "depth", "states", "seconds"
@@ -45,36 +46,41 @@ fn main() -> ExitCode {
                 continue;
             }
             failed |= !run_plan(&plan, &arguments);
+            has_run = true;
         }
+    }
+    if !has_run {
+        let names: Vec<_> = Plan::all(2).iter().map(|plan| plan.name).collect();
+        eprintln!("No plan has this name. Choose one of: {}.", names.join(", "));
+        return ExitCode::FAILURE;
     }
     println!("limits: see each plan's `EventBudget`; at most 6 messages in flight");
     if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-/// Explores one plan; returns false if it finds a violation.
+/// Explores one plan; returns false if it finds a violation, or does not reach its depth.
 fn run_plan(plan: &Plan, arguments: &Arguments) -> bool {
     let began = Instant::now();
     let depth = arguments.depth.unwrap_or(plan.depth);
     let bounds = Bounds { depth, convergence_sample: 1_000 };
-    let keep_going = || began.elapsed().as_secs() < arguments.seconds;
+    let keep_going = || arguments.seconds.is_none_or(|limit| began.elapsed().as_secs() < limit);
     let explored = explore(plan, bounds, &keep_going);
     let seconds = began.elapsed().as_secs_f64();
     let name = plan.name;
     let nodes = plan.hosts;
     let states = explored.states();
-    let end = if explored.complete { "" } else { " (time limit reached)" };
-    println!(
-        "{name:<10} {nodes:>5} {depth:>5} {states:>10} {seconds:>8.1}  {:?}{end}",
-        explored.levels
-    );
+    println!("{name:<10} {nodes:>5} {depth:>5} {states:>10} {seconds:>8.1}  {:?}", explored.levels);
     println!(
         "         {}; {:?}; {} with too many messages, {} checked for convergence",
         plan.about, plan.budget, explored.skipped_events, explored.convergence_checks
     );
-    let Some(found) = &explored.found else { return true };
-    println!("{}", found.violation);
-    for line in &found.trace {
-        println!("{line}");
+    if let Some(found) = &explored.found {
+        println!("{}", found.violation);
+        for line in &found.trace {
+            println!("{line}");
+        }
+    } else if !explored.complete {
+        println!("The time limit has ended this plan early. Raise --seconds, or lower --depth.");
     }
-    false
+    explored.complete
 }

@@ -26,3 +26,15 @@ fn a_search_is_deterministic() {
     let plan = Plan::named("move", 2).expect("a plan");
     assert_eq!(explored(&plan, 4).levels, explored(&plan, 4).levels);
 }
+
+#[test]
+fn the_program_succeeds_only_if_it_has_finished_a_plan() {
+    let status = |arguments: &str| {
+        let mut explore = std::process::Command::new(env!("CARGO_BIN_EXE_explore"));
+        explore.args(["--nodes=2", "--depth=1"]).args(arguments.split(' '));
+        explore.output().expect("it starts").status.code()
+    };
+    assert_eq!(status("--only=fixed"), Some(0));
+    assert_eq!(status("--only=fixed --seconds=0"), Some(1));
+    assert_eq!(status("--only=unknown"), Some(1));
+}
