@@ -14,6 +14,7 @@ use session::{
 };
 
 use crate::Violation;
+use crate::coverage::CoveragePoint;
 use crate::fault::FaultKind;
 use crate::simulation::{Arrival, Phase, SimEvent, Simulation};
 pub(crate) use draw::name;
@@ -37,6 +38,7 @@ pub(crate) struct Browser {
     pub(crate) cookie: Option<(SessionKey, VersionToken)>,
     pub(crate) refresh_token: Option<BrowserToken>,
     pub(crate) waiting: u32,
+    requests: u64,
 }
 
 /// What a request does.
@@ -164,6 +166,9 @@ impl Simulation {
             self.next_request += 1;
             self.requests.insert(id, request);
             self.browsers[browser].waiting += 1;
+            self.browsers[browser].requests += 1;
+            let is_hot = id > 200 && self.browsers[browser].requests > id / 10;
+            self.coverage.hit_if(is_hot, CoveragePoint::HotBrowser);
             let in_us = self.rng.u64(10..2_000);
             self.schedule_arrival(in_us, host, Arrival::Begin(id));
             self.schedule(TIME_LIMIT_US, SimEvent::GiveUp(id));
@@ -282,6 +287,8 @@ impl Simulation {
     }
 
     fn read(&mut self, host: usize, id: u64, session: &Session, request: &Request) {
+        let is_large = session.size_bytes() >= session::SESSION_BYTES_MAX / 4;
+        self.coverage.hit_if(is_large, CoveragePoint::LargeSession);
         let now = self.hosts[host].now(self.now_us);
         if session.needs_touch(now) {
             return self.commit(host, id, session, Lifecycle::Keep, Vec::new(), Ack::Local);

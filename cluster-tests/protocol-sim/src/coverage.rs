@@ -46,6 +46,19 @@ points! {
     ForwardRepeated "a forwarded commit is resent",
     ForwardTwice "a forwarded commit arrives twice",
     OverflowReplaced "a register in the overflow is replaced or removed",
+    MessageLost "a message is lost on a link that is not cut",
+    MessageCut "a message is lost in a partition",
+    MessageDuplicated "a message arrives twice",
+    MessageOvertakes "a message arrives before an earlier one",
+    MessageSlow "a message travels for 20 ms or more",
+    MessageQueued "a message waits for bandwidth",
+    Paused "an event waits for a paused host",
+    Crashed "a process crashes",
+    ClockOff "a clock differs from the true time",
+    ClockAtEdge "a clock is off by the most that is tolerated",
+    ClockWrong "a clock is off by more than is tolerated",
+    HotBrowser "one browser makes a tenth of all requests",
+    LargeSession "a session of a quarter of the maximum size is opened",
     // The remaining points need agreed views.
     ThreeLayouts "two transitions overlap",
     RemovedWithLoss "a member is removed although data is lost",
@@ -64,6 +77,13 @@ points! {
     LastAuthoritativeCrashed "a slot loses its last authoritative owner in a crash",
     BudgetSpent "a repair request is deferred because of the bandwidth budget",
     DistantSilent "a distant member does not answer",
+    CrashedAgain "a process crashes on a host that has restarted",
+    LateJoin "a host starts its first process in the middle of the storm",
+    ViewSlow "a view travels for 100 ms or more",
+    Leaderless "a proposal finds no leader",
+    ProposalLost "a proposal is lost",
+    SeveralZones "a view has members in several zones",
+    PresumedDead "a node stops waiting for a silent member during the storm",
 }
 
 impl CoveragePoint {

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 
+use crate::coverage::{Coverage, CoveragePoint};
 use crate::fault::FaultKind;
 
 /// The connections between hosts.
@@ -70,15 +71,23 @@ impl Network {
     pub(crate) fn arrivals(
         &mut self,
         rng: &mut Rng,
+        coverage: &mut Coverage,
         from: usize,
         to: usize,
         now_us: u64,
     ) -> [Option<u64>; 2] {
         let path = from * self.nodes + to;
-        if self.cuts[path] > 0 || rng.u8(0..100) < self.loss_percent {
+        if self.cuts[path] > 0 {
+            coverage.hit(CoveragePoint::MessageCut);
             return [None, None];
         }
+        if rng.u8(0..100) < self.loss_percent {
+            coverage.hit(CoveragePoint::MessageLost);
+            return [None, None];
+        }
+        let previous = self.last_arrival[path];
         let first = self.arrival(rng, from, to, now_us);
+        coverage.hit_if(first < previous, CoveragePoint::MessageOvertakes);
         let again = rng.u8(0..100) < self.duplicate_percent;
         let second = again.then(|| self.arrival(rng, from, to, now_us));
         [Some(first), second]
@@ -96,8 +105,8 @@ impl Network {
         }
         if self.in_order {
             at = at.max(self.last_arrival[path] + 1);
-            self.last_arrival[path] = at;
         }
+        self.last_arrival[path] = at;
         at
     }
 

@@ -245,7 +245,13 @@ impl Cluster {
     }
 
     fn post(&mut self, from: usize, to: usize, event: SimEvent) {
-        let [at_us, _] = self.network.arrivals(&mut self.rng, from, to, self.now_us);
+        let [at_us, _] = self.network.arrivals(
+            &mut self.rng,
+            &mut crate::Coverage::default(),
+            from,
+            to,
+            self.now_us,
+        );
         if let Some(at_us) = at_us {
             self.queue.push(at_us, event);
         }

@@ -4,9 +4,9 @@ use protocol::limits::DIRECT_ACK_ROUND_TRIP_MS_MIN;
 use protocol::limits::TICK_MS;
 use protocol::wire::Frame;
 use protocol::{Envelope, Event, LivenessEvent, Message, Ticket, Transmit};
-use session::{Delta, Edit};
+use session::{Delta, Edit, Time};
 
-use super::{Arrival, SimEvent, Simulation, Violation};
+use super::{Arrival, EDGE_MS, Phase, SimEvent, Simulation, Violation};
 use crate::check::exchanges;
 use crate::coverage::CoveragePoint;
 use crate::host::Host;
@@ -18,6 +18,7 @@ impl Simulation {
     pub(super) fn arrive(&mut self, host: usize, arrival: Arrival) -> Result<(), Violation> {
         if self.hosts[host].paused {
             self.waiting[host].push_back(arrival);
+            self.coverage.hit(CoveragePoint::Paused);
             return Ok(());
         }
         let now = self.hosts[host].now(self.now_us);
@@ -79,12 +80,25 @@ impl Simulation {
                 process.node.handle_tick(now);
                 process.exchanges.tick(process.node.view(), now);
                 self.schedule_arrival(TICK_MS * 1_000, host, Arrival::Tick);
+                self.note_tick(host, now);
                 self.check_resent(host)?;
                 self.settle(host)?;
                 return self.check_compares(host);
             }
         }
         self.settle(host)
+    }
+
+    /// Notes the situations in which a host ticks during the storm.
+    fn note_tick(&mut self, host: usize, now: Time) {
+        let (Some(process), Phase::Storm) = (&self.hosts[host].process, self.phase) else { return };
+        let off_ms = now.0.abs_diff(self.true_time().0);
+        self.coverage.hit_if(off_ms > 0, CoveragePoint::ClockOff);
+        self.coverage.hit_if(off_ms == EDGE_MS.unsigned_abs(), CoveragePoint::ClockAtEdge);
+        self.coverage.hit_if(off_ms > EDGE_MS.unsigned_abs(), CoveragePoint::ClockWrong);
+        let has_given_up = process.node.lags().any(|lag| !lag.reachable)
+            && process.node.unavailable_reason(now).is_none();
+        self.coverage.hit_if(has_given_up, CoveragePoint::PresumedDead);
     }
 
     /// Processes all output of a host, in the order that the protocol requires.
@@ -219,8 +233,11 @@ impl Simulation {
     fn transmit(&mut self, from: usize, to: usize, arrival: &Arrival) {
         let bytes = if self.network.has_low_bandwidth() { bytes_of(arrival) } else { 0 };
         let sent = self.network.sent_by(from, to, self.now_us, bytes);
-        let arrivals = self.network.arrivals(&mut self.rng, from, to, sent);
-        for at in arrivals.into_iter().flatten() {
+        let arrivals = self.network.arrivals(&mut self.rng, &mut self.coverage, from, to, sent);
+        self.coverage.hit_if(sent > self.now_us, CoveragePoint::MessageQueued);
+        for (copy, at) in arrivals.into_iter().flatten().enumerate() {
+            self.coverage.hit_if(copy > 0, CoveragePoint::MessageDuplicated);
+            self.coverage.hit_if(at >= sent + 20_000, CoveragePoint::MessageSlow);
             self.queue.push(at, SimEvent::Arrive(to, arrival.clone()));
         }
     }

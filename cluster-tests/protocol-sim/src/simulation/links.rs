@@ -86,7 +86,6 @@ impl Simulation {
     /// An operator changes the number of copies, at a host that reaches the log.
     fn resize(&mut self, copies: Copies) {
         if let Some(host) = (0..self.hosts.len()).find(|host| self.reaches_log(*host)) {
-            self.coverage.hit(CoveragePoint::Resized);
             self.propose(host, &MembershipCommand::Resize { copies });
         }
     }
@@ -171,6 +170,10 @@ impl Simulation {
         self.note_end(host);
         self.oracle.given_up += 1;
         if let Some(process) = self.hosts[host].process.take() {
+            if process.draining.is_none() {
+                self.coverage.hit(CoveragePoint::Crashed);
+                self.coverage.hit_if(self.hosts[host].starts > 1, CoveragePoint::CrashedAgain);
+            }
             self.oracle.reports.crash(self.now_us, process.incarnation);
         }
         self.hosts[host].paused = false;
@@ -196,6 +199,8 @@ impl Simulation {
         }
         self.oracle.started(host);
         if self.scenario.is_agreed() {
+            let is_late = self.phase == Phase::Storm && self.now_us > 1_000_000;
+            self.coverage.hit_if(is_late && self.hosts[host].starts == 0, CoveragePoint::LateJoin);
             self.starts += 1;
             self.hosts[host].starts += 1;
             self.hosts[host].joining = Some(self.starts);

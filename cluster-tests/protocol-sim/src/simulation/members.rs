@@ -46,6 +46,7 @@ impl Simulation {
             4..6 if lossy => 2,
             _ => 1,
         };
+        self.coverage.hit_if(times == 0, CoveragePoint::ProposalLost);
         for _ in 0..times {
             let late = lossy && self.rng.u8(0..5) == 0;
             let in_us =
@@ -138,6 +139,7 @@ impl Simulation {
     /// A proposal reaches the log. Returns true if it changes the view.
     pub(super) fn decide(&mut self, command: &MembershipCommand) -> Result<bool, Violation> {
         if !self.has_leader() {
+            self.coverage.hit(CoveragePoint::Leaderless);
             return Ok(false);
         }
         let before = Rc::clone(&self.log.newest);
@@ -153,6 +155,11 @@ impl Simulation {
         let has_lost = agreed.view.losses != before.view.losses;
         let is_forced = matches!(command, MembershipCommand::Remove { accept_loss: true, .. });
         let is_join = matches!(command, MembershipCommand::Join { .. });
+        let is_resize = matches!(command, MembershipCommand::Resize { .. });
+        self.coverage.hit_if(
+            is_resize && agreed.view.layouts != before.view.layouts,
+            CoveragePoint::Resized,
+        );
         self.coverage.hit_if(has_lost && is_forced, CoveragePoint::RemovedWithLoss);
         self.coverage.hit_if(has_lost && is_join, CoveragePoint::LastAuthoritativeCrashed);
         if let Some(slot) = self.log.unnoticed_loss() {
@@ -170,6 +177,8 @@ impl Simulation {
         let is_recovery = (1..agreed.view.generation).contains(&before.view.generation);
         self.coverage.hit_if(is_recovery, CoveragePoint::GenerationChange);
         self.coverage.hit_if(agreed.view.layouts.len() > 2, CoveragePoint::ThreeLayouts);
+        let has_zones = agreed.view.members.windows(2).any(|pair| pair[0].zone != pair[1].zone);
+        self.coverage.hit_if(has_zones, CoveragePoint::SeveralZones);
         for process in self.hosts.iter_mut().filter_map(|host| host.process.as_mut()) {
             let is_gone = before.view.contains(process.incarnation)
                 && !agreed.view.contains(process.incarnation);
@@ -197,6 +206,7 @@ impl Simulation {
             let in_us =
                 if slow { self.rng.u64(100_000..6_000_000) } else { self.rng.u64(1_000..60_000) };
             if runs && self.reaches_log(host) && !(storm && skipped) {
+                self.coverage.hit_if(in_us >= 100_000, CoveragePoint::ViewSlow);
                 self.schedule_arrival(in_us, host, Arrival::View(Rc::clone(agreed)));
             }
         }

@@ -65,22 +65,79 @@ fn the_same_seed_gives_an_identical_run() {
     }
 }
 
+/// The situation that shows that a fault has taken effect.
+const fn effect_of(kind: FaultKind) -> CoveragePoint {
+    match kind {
+        FaultKind::Loss => CoveragePoint::MessageLost,
+        FaultKind::Duplicate => CoveragePoint::MessageDuplicated,
+        FaultKind::Reorder => CoveragePoint::MessageOvertakes,
+        FaultKind::Delay | FaultKind::Slow => CoveragePoint::MessageSlow,
+        FaultKind::LowBandwidth => CoveragePoint::MessageQueued,
+        FaultKind::OneWay
+        | FaultKind::Partition
+        | FaultKind::EvenSplit
+        | FaultKind::Isolated
+        | FaultKind::Partial
+        | FaultKind::Bridge
+        | FaultKind::Ring => CoveragePoint::MessageCut,
+        FaultKind::Pause => CoveragePoint::Paused,
+        FaultKind::Crash => CoveragePoint::Crashed,
+        FaultKind::Skew | FaultKind::Drift => CoveragePoint::ClockOff,
+        FaultKind::EdgeClocks => CoveragePoint::ClockAtEdge,
+        FaultKind::WrongClock => CoveragePoint::ClockWrong,
+        FaultKind::SmallOutbox => CoveragePoint::SlotDegraded,
+        FaultKind::SmallMemory => CoveragePoint::Evicted,
+        FaultKind::Hot => CoveragePoint::HotBrowser,
+        FaultKind::ShortLifetimes => CoveragePoint::Expired,
+        FaultKind::LargeValues => CoveragePoint::LargeSession,
+        FaultKind::Join => CoveragePoint::LateJoin,
+        FaultKind::Drain => CoveragePoint::Drained,
+        FaultKind::Flap => CoveragePoint::CrashedAgain,
+        FaultKind::Resize => CoveragePoint::Resized,
+        FaultKind::TotalLoss => CoveragePoint::LossNoticed,
+        FaultKind::LateViews => CoveragePoint::ViewSlow,
+        FaultKind::NoLeader => CoveragePoint::Leaderless,
+        FaultKind::LostDecisions => CoveragePoint::ProposalLost,
+        FaultKind::WrongRemoval => CoveragePoint::RunningRemoved,
+        FaultKind::Recover => CoveragePoint::GenerationChange,
+        FaultKind::Zones => CoveragePoint::SeveralZones,
+        FaultKind::SmallBudget => CoveragePoint::BudgetSpent,
+        FaultKind::ShortReturnWindow => CoveragePoint::PresumedDead,
+    }
+}
+
 /// Without effective faults, the storms would prove nothing.
 #[test]
 #[ignore = "long; `cargo x ci campaigns` runs it"]
 fn every_kind_of_fault_is_injected() {
+    use FaultKind::{Crash, NoLeader, ShortReturnWindow, SmallBudget, SmallOutbox};
+    let mut failures = Vec::new();
     for views in [Views::Fixed, Views::AgreedBackups] {
-        let quiet = Scenario { faults: Vec::new(), storm_ms: 20_000, ..Scenario::of(views) };
-        let run =
-            |scenario: &Scenario, seed| protocol_sim::run(scenario, seed).expect("no violation");
-        assert!(run(&quiet, 1).commits > 200);
+        let run = |faults: &[FaultKind], seed| {
+            let scenario =
+                Scenario { faults: faults.to_vec(), storm_ms: 20_000, ..Scenario::of(views) };
+            protocol_sim::run(&scenario, seed).expect("no violation")
+        };
+        let quiet: Vec<_> = (1..4).map(|seed| run(&[], seed)).collect();
+        assert!(quiet[0].commits > 200);
+        let crashing: Vec<_> = (1..10).map(|seed| run(&[Crash], seed)).collect();
+        assert!(crashing.iter().any(|report| report.coverage.has(CoveragePoint::Crashed)));
         for kind in FaultKind::possible(views) {
-            // A seed draws a kind with a probability of 35%, so one of twenty seeds must show it.
-            let scenario = Scenario { faults: vec![kind], ..quiet.clone() };
-            let differs = |seed| run(&scenario, seed).messages != run(&quiet, seed).messages;
-            assert!((1..20).any(differs), "{kind:?} makes no difference with {views:?} views");
+            let effect = effect_of(kind);
+            let needs_crash =
+                matches!(kind, NoLeader | ShortReturnWindow | SmallBudget | SmallOutbox);
+            let faults = if needs_crash { vec![kind, Crash] } else { vec![kind] };
+            let controls = if needs_crash { &crashing } else { &quiet };
+            if controls.iter().any(|report| report.coverage.has(effect)) {
+                failures.push(format!("{views:?}: even without {kind:?}, {}", effect.text()));
+            }
+            // A seed draws each kind with a probability of 35%.
+            if !(1..100).any(|seed| run(&faults, seed).coverage.has(effect)) {
+                failures.push(format!("{views:?}: {kind:?} never causes: {}", effect.text()));
+            }
         }
     }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 /// Faults that are meant to cause a situation do cause it.
