@@ -1,10 +1,12 @@
 //! Handlers that a reader adds to the site of `docs/use/accounts.md`, with its error type.
 
+use std::time::Duration;
+
 use anyhow::Context as _;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
-use replica::{Attributes, Session};
+use replica::{Attributes, Session, SignIn};
 use sqlx::SqlitePool;
 
 use crate::error::Result;
@@ -36,5 +38,6 @@ async fn change_hash(
     let update = sqlx::query("UPDATE users SET password_hash = $1 WHERE id = $2");
     update.bind(&hash).bind(user.id).execute(&db).await?;
     user.password_hash = hash;
-    Ok(session.sign_in_with(&user.session_name(), Attributes::Keep)?)
+    let options = SignIn::new().remember_rolling(Duration::from_secs(3600));
+    Ok(session.sign_in_with(&user.session_name(), options.attributes(Attributes::Keep))?)
 }

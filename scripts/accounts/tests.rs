@@ -150,6 +150,7 @@ async fn a_users_own_change_of_password_signs_only_the_other_devices_out() {
     assert_eq!(laptop.post(&site.apps[1], "/hash", "another").await.status(), 200);
     assert_eq!(site.account(&mut phone).await, None);
     assert_eq!(site.account(&mut laptop).await, Some(1));
+    assert_eq!(site.account(&mut after_restart(laptop)).await, Some(1));
 }
 
 #[tokio::test]

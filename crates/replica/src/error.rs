@@ -265,6 +265,9 @@ pub enum ServeError {
 /// Without a type of your own, return `axum::response::Result`, which takes this error as well as a
 /// `StatusCode`.
 ///
+/// A few calls, such as `Register::named` and `Replica::open`, return a narrower error. Convert it
+/// with `.map_err(replica::Error::from)?`.
+///
 /// # Statuses
 ///
 /// | status | cause |

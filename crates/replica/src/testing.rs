@@ -66,6 +66,9 @@ const READY_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone, Debug, Default)]
 pub struct Browser {
     /// Values by name. Every request sends all of them, whatever their path and domain.
+    ///
+    /// To test ["stay signed in"](crate::SignIn::remember), close the browser with
+    /// `cookies.retain(|name, _| name.ends_with("-refresh"))`.
     pub cookies: BTreeMap<String, String>,
 }
 
@@ -153,12 +156,12 @@ impl Browser {
 /// ```
 /// use axum::{Router, routing::{get, post}};
 /// use replica::testing::{Browser, cluster};
-/// use replica::{Replica, Session, SessionLayer};
+/// use replica::{AuthUser, LoginSession, Replica, SessionLayer};
 ///
 /// fn app(replica: &Replica) -> Router {
 ///     Router::new()
-///         .route("/login", post(async |session: Session, user: String| session.sign_in(&user)))
-///         .route("/", get(async |session: Session| session.user().unwrap().as_str().to_owned()))
+///         .route("/login", post(async |LoginSession(session), user: String| session.sign_in(&user)))
+///         .route("/", get(async |AuthUser(user)| user.to_string()))
 ///         .layer(SessionLayer::new(replica))
 /// }
 ///
@@ -204,8 +207,9 @@ impl Replica {
     /// Moves the clock of this node forward, so that sessions expire as if that time had passed.
     /// Requests in progress may time out. See the [example](crate::testing).
     ///
-    /// In a cluster, move all clocks, one right after the other. A node that has not heard of the
-    /// last use of a session yet may then forget the session too early.
+    /// In a cluster, move all clocks at once: `for node in &nodes { node.advance_clock(by) }`.
+    /// A node that has not heard of the last use of a session yet may then forget the session too
+    /// early.
     pub fn advance_clock(&self, by: Duration) {
         let driver = &self.shared.driver;
         driver.clock.advance(by);

@@ -372,7 +372,8 @@ key! {
     /// # Ok(()) }
     /// ```
     ///
-    /// For a cart with quantities, add [a counter for each article](Counter::named).
+    /// For a cart with quantities, keep a `BTreeMap<u64, u32>` in a [`Register`], and change it with
+    /// [`Session::update`](crate::Session::update).
     ///
     /// # Parallel requests
     ///
@@ -440,14 +441,15 @@ impl Counter {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let replica = replica::Replica::local().await?;
     /// # let session = replica.new_session();
-    /// let article = 4711;
-    /// let quantity = replica::Counter::named(format!("quantity.{article}"))?;
-    /// session.add(quantity.clone(), 2)?;
-    /// assert_eq!(session.count(quantity)?, 2);
+    /// let section = "sports";
+    /// let views = replica::Counter::named(format!("views.{section}"))?;
+    /// session.add(views.clone(), 2)?;
+    /// assert_eq!(session.count(views)?, 2);
     /// # Ok(()) }
     /// ```
     ///
-    /// Each name counts towards `session.attributes_max`, even after you remove the counter.
+    /// Each name counts towards `session.attributes_max` (320), even after you remove the counter.
+    /// So take the names from a short list.
     ///
     /// # Errors
     /// The name is empty or longer than 128 bytes.

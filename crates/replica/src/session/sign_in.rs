@@ -89,8 +89,9 @@ impl SignIn {
         self
     }
 
-    /// Cookies that outlive the browser. They last as long as the session can. For "stay signed
-    /// in", use [`remember`](Self::remember).
+    /// Cookies that outlive the browser. They last as long as the session can. With long
+    /// timeouts, this keeps both the login and the attributes; [`remember`](Self::remember) keeps
+    /// only the login.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -154,7 +155,7 @@ impl SignIn {
 
 impl Session {
     /// Signs the visitor in. Call it after you have checked the password, with a name that never
-    /// changes, such as the user's key in your database.
+    /// passes to another user, such as the user's key in your database.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -16,7 +16,8 @@ const HEADER: HeaderName = HeaderName::from_static("x-csrf-token");
 /// The response to others is 403. For forms with files (`multipart/form-data`), use the header or
 /// [`Session::check_csrf`](crate::Session::check_csrf).
 ///
-/// It wraps the body extractor:
+/// Most sites need only [`SameOriginLayer`](crate::SameOriginLayer); tokens also protect old
+/// browsers. `Csrf` wraps the body extractor:
 ///
 /// ```
 /// use axum::Form;
