@@ -85,6 +85,14 @@ impl Api {
         self.post("/api/v1/persistentvolumes", &volume)
     }
 
+    /// Kills a container, which its kubelet then starts again.
+    pub(super) fn kill_container(&self, machine: &str, id: &str) -> Result<()> {
+        let mut ctr = self.command("ctr");
+        ctr.arg("--address").arg(self.folder.join(machine).join("containerd.sock"));
+        ctr.args(["--namespace=k8s.io", "tasks", "kill", "--signal=SIGKILL", id]);
+        process::run(&mut ctr).map(drop)
+    }
+
     /// Kills a machine with all its pods, and deletes it, as the controller of a cloud would.
     pub(super) fn lose_machine(&self, machine: &str) -> Result<()> {
         let id = std::fs::read_to_string(self.folder.join(format!("{machine}.pid")))?;

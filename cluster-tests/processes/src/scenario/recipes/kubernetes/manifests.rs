@@ -1,4 +1,4 @@
-//! The manifests in `configs/kubernetes`: rollouts, evictions, and a stop of all pods.
+//! The manifests in `configs/kubernetes`: rollouts, evictions, and a stop and a crash of all pods.
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -8,6 +8,7 @@ use super::site::Site;
 use super::traffic::Traffic;
 use super::{RELEASE, REPLICAS, run_cases};
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
+use crate::wait::{UNSAVED_TIME, in_background, run_for};
 
 /// The application beside the sidecar. Without a request, a busy host gives it almost no processor time.
 const FLASK: &str = "image: flask:1\n          resources: {requests: {cpu: 250m}}";
@@ -36,7 +37,7 @@ pub(in crate::scenario) fn manifests(run: &ScenarioRun<'_>) -> Result<ScenarioRe
     Ok(report)
 }
 
-/// Starts a workload, replaces and evicts its pods under load, and stops them all.
+/// Starts a workload, replaces and evicts its pods under load, and stops and crashes them all.
 fn operate(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
     site.step("applying the manifests");
     apply(site, workload)?;
@@ -65,6 +66,27 @@ fn operate(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
     scale(site, workload, 0)?;
     // The first pods, and those of the rollout, the eviction and the last start.
     site.check_clean_ends(REPLICAS + REPLICAS + 1 + size)?;
+    // In the Deployment, the sessions end with the applications, as its comment says.
+    if workload != Workload::Deployment {
+        traffic.report.merge(crash_all_applications(site, workload)?);
+    }
+    Ok(traffic.report)
+}
+
+fn crash_all_applications(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
+    let pods = scale(site, workload, REPLICAS)?;
+    let mut traffic = Traffic::begin(site, &pods)?;
+    run_for(UNSAVED_TIME);
+    site.step("crashing all applications");
+    let list = &pods.list;
+    let (killed, ()) = in_background(
+        REPLICAS,
+        |pod, _| site.api.kill_container(list[pod].machine(), list[pod].application_id()),
+        || (),
+    );
+    killed.into_iter().collect::<Result<()>>()?;
+    site.wait_for_pods("all have restarted", |pods| pods.iter().all(|pod| pod.restarts() > 0))?;
+    traffic.check_sessions(&site.settle(REPLICAS)?)?;
     Ok(traffic.report)
 }
 

@@ -46,6 +46,12 @@ impl Pod {
         &self.0["spec"]["containers"][0]
     }
 
+    /// The id of the application's container in containerd.
+    pub(super) fn application_id(&self) -> &str {
+        let id = text(&self.0["status"]["containerStatuses"][0]["containerID"]);
+        id.trim_start_matches("containerd://")
+    }
+
     pub(super) fn sidecar(&self) -> Option<&Value> {
         items(&self.0["spec"]["initContainers"]).find(|it| it["restartPolicy"] == "Always")
     }
