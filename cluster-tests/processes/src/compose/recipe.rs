@@ -62,6 +62,9 @@ struct Project<'e> {
     mode: &'static str,
 }
 
+/// The name of a step, the number of containers after it, and its action.
+type Step<'a> = (&'a str, usize, &'a dyn Fn() -> Result<()>);
+
 pub(super) fn operate(
     run: &ScenarioRun<'_>,
     engine: &Engine,
@@ -79,7 +82,7 @@ pub(super) fn operate(
         users.push(User::sign_in(balancer, format!("user{number}"))?);
     }
     // After the first step, the volume has more folders than the service has containers.
-    let steps: [(&str, usize, &dyn Fn() -> Result<()>); 5] = [
+    let steps: [Step<'_>; 5] = [
         ("scaling to 5 and back", REPLICAS, &|| project.scale_under_load(&[5, REPLICAS])),
         ("a deploy", REPLICAS, &|| project.deploy()),
         ("a crash of all containers", REPLICAS, &|| project.crash()),

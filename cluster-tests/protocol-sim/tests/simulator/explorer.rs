@@ -28,6 +28,7 @@ fn a_search_is_deterministic() {
 }
 
 #[test]
+#[expect(clippy::disallowed_types, reason = "only a process has an exit status")]
 fn the_program_succeeds_only_if_it_has_finished_a_plan() {
     let status = |arguments: &str| {
         let mut explore = std::process::Command::new(env!("CARGO_BIN_EXE_explore"));

@@ -215,7 +215,7 @@ impl Cluster {
 
     pub(crate) fn handle_heartbeat(&mut self, now: Time) {
         if !self.peers.is_empty() {
-            self.silence.get_or_insert(Silence::new(now)).handle_heartbeat(now);
+            self.silence.get_or_insert_with(|| Silence::new(now)).handle_heartbeat(now);
         }
     }
 
