@@ -116,6 +116,33 @@ const ANY: &[(u32, &str)] = &[
     (2, "KEYS *|s*|se?s:[12]|set:\\*|[^s]*"),
 ];
 
+/// For keys with several records: how each node creates the key, how it is read, and its changes.
+/// `$node` is 0 to 2. A set takes its turn, so only a `$large` member gives it a second record.
+const RACED: [(&str, &str, &[&str]); 4] = [
+    (
+        "SET $k 7",
+        "GET $k",
+        &["INCRBY $k $i", "INCRBYFLOAT $k $f", "SET $k $i |XX |GET", "GETDEL $k"],
+    ),
+    (
+        "HSET $k $node 7",
+        "HGETALL $k",
+        &["HINCRBY $k 0|1|2 $i", "HINCRBYFLOAT $k 0|1|2 $f", "HDEL $k 0|1|2", "HSET $k 0|1|2 $i"],
+    ),
+    ("SADD $k $node $large", "SCARD $k", &["SADD|SREM|SREM $k 0|1|2|$large"]),
+    (
+        "ZADD $k 1 $node 1 0",
+        "ZRANGE $k 0 -1 WITHSCORES",
+        &["ZADD $k ||GT|LT $z 0|1|2", "ZREM $k 0|1|2", "ZREMRANGEBYSCORE $k $b $b"],
+    ),
+];
+
+/// Keys of each kind that all nodes create in one pipeline, so that many of the creations meet.
+const RACED_KEYS: usize = 20;
+
+/// Changes of each of these keys.
+const RACED_CHANGES: usize = 8;
+
 struct Commands {
     rng: Rng,
     /// Unix time in seconds when the run began.
@@ -128,11 +155,7 @@ impl Commands {
         let table = [STRINGS, HASHES, SETS, SORTED_SETS, ANY][kind];
         let weighted = table.iter().flat_map(|(weight, text)| (0..*weight).map(move |_| *text));
         let template = self.rng.choice(weighted.collect::<Vec<_>>()).unwrap();
-        let mut command = Vec::new();
-        for choices in template.split(' ') {
-            let word = self.rng.choice(choices.split('|').collect::<Vec<_>>()).unwrap();
-            command.extend((!word.is_empty()).then(|| self.argument(word, kind)));
-        }
+        let mut command = self.fill(template, kind);
         // Mistakes of clients. Redis runs a script with any arguments.
         match self.rng.u8(..60) {
             _ if command[0] == b"EVAL" => {}
@@ -141,6 +164,26 @@ impl Commands {
             _ => {}
         }
         command
+    }
+
+    fn fill(&mut self, template: &str, kind: usize) -> Vec<Vec<u8>> {
+        let mut command = Vec::new();
+        for choices in template.split(' ') {
+            let word = self.rng.choice(choices.split('|').collect::<Vec<_>>()).unwrap();
+            command.extend((!word.is_empty()).then(|| self.argument(word, kind)));
+        }
+        command
+    }
+
+    /// One of these commands for each of the [`RACED_KEYS`].
+    fn for_raced_keys(&mut self, templates: &[&str], kind: usize) -> Vec<Vec<Vec<u8>>> {
+        let mut pipeline = Vec::new();
+        for number in 0..RACED_KEYS {
+            let template = self.rng.choice(templates).unwrap();
+            pipeline
+                .push(self.fill(&template.replace("$k", &format!("raced:{kind}:{number}")), kind));
+        }
+        pipeline
     }
 
     fn argument(&mut self, word: &str, kind: usize) -> Vec<u8> {
@@ -169,6 +212,7 @@ impl Commands {
             "$ms" => (relative * 1_000).to_string().into(),
             "$at" => absolute.to_string().into(),
             "$msat" => (absolute * 1_000).to_string().into(),
+            "$large" => vec![b'w'; 17_000],
             "$unlock" => UNLOCK.into(),
             _ => word.into(),
         }
@@ -212,6 +256,45 @@ fn connect(address: SocketAddr) -> [RespClient; 3] {
         assert!(!client.run(command).unwrap().is_error(""));
         client
     })
+}
+
+/// Lets all nodes create keys at once, and then changes and reads them. Fails at the first difference.
+fn compare_raced_keys(
+    commands: &mut Commands,
+    redis: &mut RespClient,
+    clients: &mut [[RespClient; 3]],
+) -> Result<(), String> {
+    for (kind, (create, read, changes)) in RACED.into_iter().enumerate() {
+        let creations = ["0", "1", "2"]
+            .map(|node| commands.for_raced_keys(&[&create.replace("$node", node)], kind));
+        for number in 0..RACED_KEYS {
+            for ([client, ..], pipeline) in clients.iter_mut().zip(&creations) {
+                client.send(&pipeline[number]).unwrap();
+            }
+        }
+        for ([client, ..], pipeline) in clients.iter_mut().zip(&creations) {
+            for command in pipeline {
+                assert!(!client.read().unwrap().is_error(""));
+                redis.call(command).unwrap();
+            }
+        }
+        for templates in [changes, &[read]].repeat(RACED_CHANGES) {
+            let client = &mut clients[commands.rng.usize(..3)][0];
+            let pipeline = commands.for_raced_keys(templates, kind);
+            for command in &pipeline {
+                client.send(command).unwrap();
+            }
+            for command in &pipeline {
+                let expected = normal(&command[0], redis.call(command).unwrap());
+                let got = normal(&command[0], client.read().unwrap());
+                if got != expected {
+                    let shown = Text(command[..2].join(&b' '));
+                    return Err(format!("{shown:?}: {expected}, but the node: {got}"));
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 #[test]
@@ -259,6 +342,14 @@ fn three_nodes_answer_like_redis() {
                     assert_eq!(client.run("FLUSHDB").unwrap(), Reply::ok());
                 }
             }
+        }
+        let missed = writes_missing_an_owner(&nodes);
+        if let Err(difference) = compare_raced_keys(&mut commands, &mut redis[0], &mut clients) {
+            assert!(
+                writes_missing_an_owner(&nodes) > missed,
+                "{mode}, RESP_SEED={seed}: {difference}"
+            );
+            println!("not comparing further after a write that an owner has missed");
         }
     }
 }
