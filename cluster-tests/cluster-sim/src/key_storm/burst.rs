@@ -13,17 +13,17 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use virtual_os::now;
 
-use super::workloads::{Effect, Workload};
+use super::workloads::{Effect, RIVALS, Workload};
 use crate::cluster::Cluster;
-use crate::port::{Port, Request};
-
-/// So many consecutive requests insert the same item.
-const RIVALS: usize = 4;
+use crate::port::{Port, Request, has_error};
+use crate::scenario::shuffled;
 
 /// All requests for one key, in the order in which they were sent.
 pub(super) struct History {
     pub(super) workload: &'static Workload,
     key: String,
+    /// The calls that have created the key.
+    pub(super) creations: Vec<Call>,
     /// It outlives a node that crashes.
     pub(super) calls: Arc<Mutex<Vec<Call>>>,
 }
@@ -42,26 +42,34 @@ pub(super) struct Call {
 }
 
 impl History {
-    pub(super) fn of_new_key(cluster: &Cluster, workload: &'static Workload) -> Result<Self> {
+    /// During a fault, the creation may fail.
+    pub(super) fn of_new_key(cluster: &Cluster, workload: &'static Workload) -> Self {
         let key = format!("{}:{}", workload.name, fastrand::u32(..));
-        let commands = workload.create.replace('@', &key);
-        cluster.call(cluster.any_running(), async move |app| {
-            app.port().send(vec![Request { at: Instant::now(), commands }]).await
-        })??;
-        Ok(Self { workload, key, calls: Arc::default() })
+        let mut calls = Vec::new();
+        for (commands, node) in workload.create.iter().zip(shuffled(cluster.running())) {
+            calls.push(Call::new(Effect::Store, commands.replace('@', &key), node));
+        }
+        let mut history = Self { workload, key, creations: Vec::new(), calls: Arc::default() };
+        history.send(cluster, calls);
+        history.creations = std::mem::take(&mut history.calls.lock());
+        history
     }
 
-    /// The requests go to random nodes, and do not wait for each other. Most sessions get a logout.
+    pub(super) fn is_created(&self) -> bool {
+        self.creations.iter().all(Call::is_acknowledged)
+    }
+
+    /// The requests go to random nodes, and do not wait for each other.
     pub(super) fn send_burst(&self, cluster: &Cluster, length: Duration) {
-        let Workload { name, first_items, read, requests, commands, .. } = *self.workload;
-        let logout = name.starts_with("session:").then(|| fastrand::usize(..requests * 3 / 2));
+        let Workload { first_items, read, requests, once, commands, .. } = *self.workload;
+        let once = BTreeMap::from_iter(shuffled(0..requests * 3 / 2).into_iter().zip(once));
         // A node that gets most requests keeps its lease and its snapshot for longer.
         let favourite = fastrand::bool().then(|| cluster.any_running());
         let shares_connections = fastrand::bool();
         let mut calls = Vec::new();
         for number in 0..requests {
-            let (effect, commands) = if logout == Some(number) {
-                (Effect::Logout, "DEL @")
+            let (effect, commands) = if let Some(command) = once.get(&number) {
+                **command
             } else if fastrand::u8(..4) == 0 {
                 (Effect::Read, read)
             } else {
@@ -95,16 +103,8 @@ impl History {
     pub(super) fn read_on_all_nodes(&self, cluster: &Cluster) {
         let mut calls = Vec::new();
         for node in cluster.running() {
-            calls.push(Call {
-                effect: Effect::Read,
-                item: 0,
-                commands: self.workload.read.replace('@', &self.key),
-                node,
-                connection: self.workload.requests,
-                sent: now(),
-                answer: None,
-                is_final: true,
-            });
+            let read = Call::new(Effect::Read, self.workload.read.replace('@', &self.key), node);
+            calls.push(Call { connection: self.workload.requests, is_final: true, ..read });
         }
         self.send(cluster, calls);
     }
@@ -156,6 +156,16 @@ async fn use_connection(
 }
 
 impl Call {
+    /// A call that is sent now.
+    pub(super) fn new(effect: Effect, commands: String, node: usize) -> Self {
+        let sent = now();
+        Self { effect, item: 0, commands, node, connection: 0, sent, answer: None, is_final: false }
+    }
+
+    pub(super) fn is_acknowledged(&self) -> bool {
+        self.answer.as_ref().is_some_and(|(_, reply)| !has_error(reply))
+    }
+
     /// The reply, or the first reply of a transaction.
     pub(super) fn reply(&self) -> Option<&Reply> {
         let (_, reply) = self.answer.as_ref()?;

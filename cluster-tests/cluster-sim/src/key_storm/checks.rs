@@ -1,38 +1,27 @@
 //! Compares the history of one key with what the reference of the port promises.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use test_support::resp::Reply;
 
 use super::burst::{Call, History};
+use super::excuses::Excuses;
 use super::workloads::{Effect, Workload};
-use crate::port::has_error;
-use crate::scenario::SECOND;
 
 /// Up to this sum, `INCR` gives each client another reply.
 const EXACT_SUM_MAX: usize = 20;
 
-/// What must hold in a round. Each level includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Promises {
-    /// Once the cluster has healed, each node has all acknowledged writes and deletions.
-    Durability,
-    /// Each read has those that were acknowledged before it.
-    FreshReads,
-    /// No command fails. Each competition has one winner, unless a command has given up on its turn.
-    NoErrors,
-    /// Each competition has one winner.
-    All,
-}
-
 /// A violation lists the whole history.
-pub(super) fn check(history: &History, promises: Promises) -> Result<()> {
-    let calls = history.calls.lock();
-    let lines = Vec::from_iter(calls.iter().map(Call::to_string)).join("\n");
+pub(super) fn check(history: &History, excuses: Excuses) -> Result<()> {
+    let History { workload, creations, .. } = history;
+    let mut calls = history.calls.lock();
+    calls.retain(|call| !excuses.was_never_sent(call));
+    let lines = Vec::from_iter(creations.iter().chain(&*calls).map(Call::to_string)).join("\n");
     tracing::debug!(target: "request", "\n{lines}");
-    if let Err(violation) = check_calls(history.workload, &calls, promises) {
-        bail!("{promises:?}: {violation:#}\n{lines}");
+    let checker = Checker { workload, creations, calls: &calls, excuses };
+    if let Err(violation) = checker.check_all() {
+        bail!("{violation:#}\n{excuses:?}\n{lines}");
     }
     Ok(())
 }
@@ -41,99 +30,165 @@ pub(super) fn has_acknowledged_write(history: &History) -> bool {
     history.calls.lock().iter().any(|call| call.effect != Effect::Read && call.is_acknowledged())
 }
 
-fn check_calls(workload: &Workload, calls: &[Call], promises: Promises) -> Result<()> {
-    let is_counter = matches!(workload.commands[0].0, Effect::Add | Effect::Rewrite);
-    for call in calls {
-        if !call.is_acknowledged() {
+struct Checker<'a> {
+    workload: &'a Workload,
+    creations: &'a [Call],
+    calls: &'a [Call],
+    excuses: Excuses,
+}
+
+impl Checker<'_> {
+    fn check_all(&self) -> Result<()> {
+        for call in self.creations.iter().chain(self.calls) {
             ensure!(
-                promises < Promises::NoErrors && !call.is_final,
+                call.is_acknowledged() || self.excuses.may_fail(call),
                 "a command has failed: {call}"
             );
-        } else if call.effect == Effect::Read && (call.is_final || promises >= Promises::FreshReads)
-        {
-            let checked = if is_counter {
-                check_count(call, calls, promises)
-            } else {
-                check_items(call, calls, workload.first_items)
-            };
-            checked.with_context(|| call.to_string())?;
         }
-    }
-    let last_reads = BTreeSet::from_iter(calls.iter().filter(|it| it.is_final).map(Call::reply));
-    ensure!(last_reads.len() == 1, "the nodes disagree");
-    let may_lack_turn = calls.iter().any(Call::may_lack_turn);
-    if promises == Promises::All || (promises == Promises::NoErrors && !may_lack_turn) {
-        check_winners(calls)?;
-    }
-    Ok(())
-}
-
-fn check_count(read: &Call, calls: &[Call], promises: Promises) -> Result<()> {
-    let mut least = 0;
-    let mut most = 0;
-    for call in calls.iter().filter(|call| call.effect != Effect::Read) {
-        most += usize::from(call.may_precede(read));
-        if call.precedes(read) {
-            // With two turns at once, a script may overwrite the sum of the others with a lower one.
-            let counts = call.effect == Effect::Add || promises >= Promises::NoErrors;
-            least = if counts { least + 1 } else { 1 };
+        for call in self.calls.iter().filter(|call| call.is_acknowledged()) {
+            self.check_reply(call).with_context(|| call.to_string())?;
         }
+        let last_reads = self.calls.iter().filter(|call| call.is_final).map(Call::reply);
+        ensure!(BTreeSet::from_iter(last_reads).len() <= 1, "the nodes disagree");
+        self.check_sums()
     }
-    let count = read.numbers()?.pop().unwrap_or(0);
-    ensure!((least..=most).contains(&count), "the count must be {least} to {most}");
-    Ok(())
-}
 
-fn check_items(read: &Call, calls: &[Call], first_items: usize) -> Result<()> {
-    let found = read.numbers()?;
-    let mut stored = BTreeSet::from_iter(0..first_items);
-    stored
-        .extend(calls.iter().filter(|it| it.stores() && it.is_visible_to(read)).map(|it| it.item));
-    for item in stored {
-        let may_be_gone = calls.iter().any(|call| {
-            let is_replacement = call.effect == Effect::Replace && !found.is_empty();
-            call.may_precede(read) && (call.removes(item) || is_replacement)
-        });
-        ensure!(found.contains(&item) || may_be_gone, "the write of {item} is lost");
-    }
-    for item in found {
-        let write = calls.iter().find(|it| it.stores() && it.item == item && it.may_precede(read));
-        ensure!(item < first_items || write.is_some(), "no command has written {item}");
-        for call in calls.iter().filter(|call| call.is_visible_to(read)) {
-            let replaces =
-                call.effect == Effect::Replace && write.is_none_or(|it| it.precedes(call));
-            ensure!(!call.removes(item) && !replaces, "this is undone: {call}");
-        }
-    }
-    Ok(())
-}
-
-fn check_winners(calls: &[Call]) -> Result<()> {
-    let mut winners: BTreeMap<usize, usize> = BTreeMap::new();
-    let mut sums = Vec::new();
-    for call in calls {
+    fn check_reply(&self, call: &Call) -> Result<()> {
+        let is_counter = matches!(self.workload.commands[0].0, Effect::Add | Effect::Rewrite);
         match call.effect {
-            Effect::Insert | Effect::Take | Effect::Logout => {
-                *winners.entry(call.item).or_default() += usize::from(!call.has_lost());
-            }
-            Effect::Add | Effect::Rewrite => sums.extend(call.numbers()?),
-            Effect::Read | Effect::Store | Effect::Replace => {}
+            Effect::Read if is_counter => self.check_count(call),
+            Effect::Read => self.check_items(call),
+            Effect::Add | Effect::Rewrite => self.check_count(call),
+            Effect::Insert | Effect::Take | Effect::Logout => self.check_competitor(call),
+            Effect::Store | Effect::Replace | Effect::Reset | Effect::Unrelated => Ok(()),
         }
     }
-    for (item, count) in winners {
-        ensure!(count == 1, "{count} clients have won {item}");
+
+    /// Checks the reply of a read, or of a command that counts and so must include itself.
+    fn check_count(&self, read: &Call) -> Result<()> {
+        let reset = self.calls.iter().find(|it| it.effect == Effect::Reset && it.may_precede(read));
+        let mut least = 0;
+        let mut most = 0;
+        for call in self.calls.iter().filter(|call| call.counts() && call.may_precede(read)) {
+            let is_kept = reset.is_none_or(|reset| self.sees(call, reset));
+            let is_gone =
+                reset.is_some_and(|reset| self.sees(reset, call) && self.sees(read, reset));
+            least += usize::from(is_kept && self.sees(read, call));
+            most += usize::from(!is_gone);
+        }
+        let may_overwrite = self.calls.iter().any(|call| {
+            call.effect == Effect::Rewrite
+                && call.may_precede(read)
+                && self.excuses.may_lack_turn(call)
+        });
+        if may_overwrite && least > 0 {
+            least = self.lowest_last_sum(read)?;
+        }
+        least += usize::from(read.counts());
+        let count = read.count()?;
+        ensure!((least..=most).contains(&count), "the count must be {least} to {most}");
+        Ok(())
     }
-    sums.sort_unstable();
-    let exact = sums.iter().copied().filter(|sum| *sum <= EXACT_SUM_MAX);
-    ensure!(exact.eq(1..=sums.len().min(EXACT_SUM_MAX)), "the sums are {sums:?}");
-    Ok(())
+
+    /// With two turns at once, a script may overwrite a higher sum. A read still finds the sum of a
+    /// script that no later one has replaced.
+    fn lowest_last_sum(&self, read: &Call) -> Result<usize> {
+        let mut lowest = usize::MAX;
+        for script in self.calls.iter().filter(|call| call.counts() && call.may_precede(read)) {
+            let is_replaced = self.calls.iter().any(|later| {
+                let is_later = script.precedes(later) || self.excuses.end_of(script) < later.sent;
+                later.counts() && is_later && self.sees(read, later)
+            });
+            if !is_replaced {
+                lowest = lowest.min(if script.is_acknowledged() { script.count()? } else { 1 });
+            }
+        }
+        Ok(lowest)
+    }
+
+    fn check_items(&self, read: &Call) -> Result<()> {
+        let calls = self.calls;
+        let first_items = self.workload.first_items;
+        let found = read.numbers()?;
+        let mut stored = BTreeSet::new();
+        if self.sees_creation(read) {
+            stored.extend(0..first_items);
+        }
+        stored
+            .extend(calls.iter().filter(|it| it.stores() && self.sees(read, it)).map(|it| it.item));
+        for item in stored {
+            let may_be_gone = calls.iter().any(|call| {
+                let is_replacement = call.effect == Effect::Replace && !found.is_empty();
+                call.may_precede(read) && (call.removes(item) || is_replacement)
+            });
+            ensure!(found.contains(&item) || may_be_gone, "the write of {item} is lost");
+        }
+        for item in found {
+            let write =
+                calls.iter().find(|it| it.stores() && it.item == item && it.may_precede(read));
+            ensure!(item < first_items || write.is_some(), "no command has written {item}");
+            for call in calls.iter().filter(|call| self.sees(read, call)) {
+                let replaces =
+                    call.effect == Effect::Replace && write.is_none_or(|it| it.precedes(call));
+                ensure!(!call.removes(item) && !replaces, "this is undone: {call}");
+            }
+        }
+        Ok(())
+    }
+
+    /// A loser needs a rival that may have won, and a second winner needs an excuse.
+    fn check_competitor(&self, call: &Call) -> Result<()> {
+        let mut rivals = self.calls.iter().filter(|rival| {
+            let is_same_goal = rival.effect == call.effect && rival.item == call.item;
+            is_same_goal && !rival.has_lost() && !std::ptr::eq(*rival, call)
+        });
+        if call.has_lost() {
+            let may_lack_item = call.effect != Effect::Insert && !self.sees_creation(call);
+            ensure!(may_lack_item || rivals.any(|it| it.may_precede(call)), "no rival has won");
+            return Ok(());
+        }
+        for rival in rivals.filter(|rival| rival.is_acknowledged()) {
+            let lacks_turn = self.excuses.may_lack_turn(call) || self.excuses.may_lack_turn(rival);
+            ensure!(lacks_turn && !self.sees(call, rival), "this has won too: {rival}");
+        }
+        Ok(())
+    }
+
+    /// Commands that count in turn get different sums. Only a command that fails leaves a gap.
+    fn check_sums(&self) -> Result<()> {
+        let mut sums = Vec::new();
+        let mut failures = 0;
+        for call in self.calls.iter().filter(|call| call.effect != Effect::Read) {
+            // A sum may include an addition that is then lost with its node.
+            let may_vanish = call.effect == Effect::Add && call.answer.is_none();
+            if call.effect == Effect::Reset || may_vanish || self.excuses.may_lack_turn(call) {
+                return Ok(());
+            }
+            if !call.is_acknowledged() {
+                failures += 1;
+            } else if call.counts() {
+                sums.push(call.count()?);
+            }
+        }
+        sums.sort_unstable();
+        let exact = Vec::from_iter(sums.iter().copied().filter(|sum| *sum <= EXACT_SUM_MAX));
+        let gaps = (1..=sums.len().min(EXACT_SUM_MAX)).filter(|sum| !exact.contains(sum)).count();
+        ensure!(exact.is_sorted_by(|a, b| a < b) && gaps <= failures, "the sums are {sums:?}");
+        Ok(())
+    }
+
+    /// True if `read` must find the effect of `write`. A command that has lost has only read, and the
+    /// write of the winner may still be on its way.
+    fn sees(&self, read: &Call, write: &Call) -> bool {
+        write.precedes(read) && !write.has_lost() && !self.excuses.may_miss(read, write)
+    }
+
+    fn sees_creation(&self, read: &Call) -> bool {
+        !self.creations.iter().any(|creation| self.excuses.may_miss_creation(read, creation))
+    }
 }
 
 impl Call {
-    fn is_acknowledged(&self) -> bool {
-        self.answer.as_ref().is_some_and(|(_, reply)| !has_error(reply))
-    }
-
     /// True if this call has certainly taken effect before the other one.
     fn precedes(&self, other: &Self) -> bool {
         let Some((answered, _)) = self.answer else { return false };
@@ -142,13 +197,8 @@ impl Call {
     }
 
     fn has_lost(&self) -> bool {
-        matches!(self.effect, Effect::Insert | Effect::Take | Effect::Logout)
+        matches!(self.effect, Effect::Insert | Effect::Take | Effect::Logout | Effect::Reset)
             && matches!(self.reply(), Some(Reply::Null | Reply::Integer(0)))
-    }
-
-    /// A command that has lost has only read. The write of the winner may still be on its way.
-    fn is_visible_to(&self, read: &Self) -> bool {
-        self.precedes(read) && !self.has_lost()
     }
 
     /// After `LOADING`, a command has not run and never will.
@@ -161,11 +211,8 @@ impl Call {
         !is_refused && !other.precedes(self)
     }
 
-    /// The reference lets these commands run without their turn after a second.
-    fn may_lack_turn(&self) -> bool {
-        let Some((answered, _)) = self.answer else { return false };
-        let names = ["DEL", "INCR", "SADD", "SREM"];
-        names.iter().any(|name| self.commands.starts_with(name)) && answered > self.sent + SECOND
+    const fn counts(&self) -> bool {
+        matches!(self.effect, Effect::Add | Effect::Rewrite)
     }
 
     const fn stores(&self) -> bool {
@@ -174,6 +221,10 @@ impl Call {
 
     fn removes(&self, item: usize) -> bool {
         self.effect == Effect::Logout || (self.effect == Effect::Take && self.item == item)
+    }
+
+    fn count(&self) -> Result<usize> {
+        Ok(self.numbers()?.pop().unwrap_or(0))
     }
 
     fn numbers(&self) -> Result<Vec<usize>> {
@@ -185,3 +236,6 @@ impl Call {
         parts.iter().map(|part| Ok(part.to_string().parse()?)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,23 +3,26 @@
 
 mod burst;
 mod checks;
+mod excuses;
 mod workloads;
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use protocol::limits::NEWCOMER_MS;
 use test_support::wait::{IsOver, in_background};
+use virtual_os::now;
 
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::network::Link;
 use crate::scenario::{SECOND, in_turn, one_of, up_to};
 use burst::History;
-use checks::Promises;
-use workloads::WORKLOADS;
+use excuses::{Disruption, Excuses};
+use workloads::{LOGIN, WORKLOADS, Workload};
 
 /// A round has only one. A write may miss a silent owner, so a crash at that time could lose it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Crash,
     Pause,
@@ -29,6 +32,21 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 5] = [Fault::Crash, Fault::Pause, Fault::Loss, Fault::Join, Fault::Leave];
+
+/// Users who sign in during the fault. Several of them then meet the node that has it.
+const LOGINS: usize = 12;
+
+/// The time before a round in which its first keys are created: ten of the longest round trips.
+const CREATION_TIME: Duration = SECOND;
+
+/// The requests for one key. Times count from the start of the round.
+struct Burst {
+    workload: &'static Workload,
+    /// When the key is created; `None` for a key from before the round.
+    creation: Option<Duration>,
+    start: Duration,
+    length: Duration,
+}
 
 // Tests rules turn-needs-lease (Q1), edits-finish-first (Q4).
 // Tests rules snapshot-serves-earlier (Q5), groups-in-order (Q6).
@@ -52,61 +70,96 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     cluster.form(nodes)?;
 
     let fault = in_turn(cluster, &FAULTS);
+    if fault == Fault::Pause && in_turn(cluster, &[false, true, true, true]) {
+        // In a younger cluster, each node asks the others before it calls a key absent.
+        sleep(Duration::from_millis(NEWCOMER_MS));
+    }
     // Some faults outlast a lease, and some end after the removal of their node.
     let length = SECOND / 4 + up_to(10 * SECOND);
     let spread = SECOND / 10 + 20 * delay;
-    let starts = [Duration::ZERO, length];
-    round(cluster, fault.promises(), &starts, spread, || {
-        sleep(up_to(spread));
-        fault.inject(cluster, link, length)
+    let fault_start = up_to(spread);
+    let mut bursts = first_bursts(spread);
+    for workload in &WORKLOADS {
+        let creation = fault_start + up_to(length);
+        let mut burst = Burst {
+            workload,
+            creation: fastrand::bool().then_some(creation),
+            start: length,
+            length: spread.mul_f64(fastrand::f64()),
+        };
+        if fastrand::u8(..3) == 0 {
+            // Most of these requests find the one before them answered.
+            burst.start = creation;
+            burst.length += length;
+        }
+        bursts.push(burst);
+    }
+    for _ in 0..LOGINS {
+        let start = fault_start + up_to(length);
+        bursts.push(Burst { workload: &LOGIN, creation: Some(start), start, length: spread });
+    }
+    let excuses = Excuses { mode: cluster.mode, is_far, disruption: None };
+    round(cluster, &bursts, || {
+        sleep(fault_start);
+        Ok(Excuses { disruption: Some(fault.inject(cluster, link, length)?), ..excuses })
     })?;
     tracing::info!("the fault is over");
-    let promises = if is_far { Promises::NoErrors } else { Promises::All };
-    round(cluster, promises, &[Duration::ZERO], spread, || Ok(()))
+    round(cluster, &first_bursts(spread), || Ok(excuses))
 }
 
-/// At each of the `starts`, each workload sends a burst for a new key that lasts up to `spread`.
+/// One burst of each workload, which begins with the round and lasts up to `spread`.
+fn first_bursts(spread: Duration) -> Vec<Burst> {
+    let mut bursts = Vec::new();
+    for workload in &WORKLOADS {
+        let length = spread.mul_f64(fastrand::f64());
+        bursts.push(Burst { workload, creation: None, start: Duration::ZERO, length });
+    }
+    bursts
+}
+
 fn round(
     cluster: &Cluster,
-    promises: Promises,
-    starts: &[Duration],
-    spread: Duration,
-    meanwhile: impl FnOnce() -> Result<()>,
+    bursts: &[Burst],
+    meanwhile: impl FnOnce() -> Result<Excuses>,
 ) -> Result<()> {
-    let mut keys = Vec::new();
-    for start in starts {
-        for workload in &WORKLOADS {
-            keys.push((*start, History::of_new_key(cluster, workload)?));
-        }
-    }
+    let began = now() + CREATION_TIME;
+    let sleep_until = |time: Duration| sleep((began + time).saturating_sub(now()));
     let client = |number: usize, _: IsOver<'_>| {
-        let (start, history) = &keys[number];
-        sleep(*start);
-        history.send_burst(cluster, spread.mul_f64(fastrand::f64()));
+        let Burst { workload, creation, start, length } = bursts[number];
+        if let Some(creation) = creation {
+            sleep_until(creation);
+        }
+        let history = History::of_new_key(cluster, workload);
+        if history.is_created() {
+            sleep_until(start);
+            history.send_burst(cluster, length);
+        }
+        history
     };
-    in_background(keys.len(), client, meanwhile).1?;
+    let (mut keys, excuses) = in_background(bursts.len(), client, || {
+        sleep(CREATION_TIME);
+        meanwhile()
+    });
+    let excuses = excuses?;
     cluster.await_health(HEALS_WITHIN)?;
-    for (_, history) in &keys {
-        history.read_on_all_nodes(cluster);
-        checks::check(history, promises)?;
+    for history in &keys {
+        if history.is_created() {
+            history.read_on_all_nodes(cluster);
+        }
+        checks::check(history, excuses)?;
     }
-    let written =
-        keys.iter().filter(|(_, history)| checks::has_acknowledged_write(history)).count();
+    keys.retain(|history| history.workload.name != LOGIN.name);
+    let written = keys.iter().filter(|history| checks::has_acknowledged_write(history)).count();
     ensure!(written > keys.len() / 3, "only {written} keys have taken a write");
     Ok(())
 }
 
 impl Fault {
-    const fn promises(self) -> Promises {
-        match self {
-            Self::Pause | Self::Loss => Promises::Durability,
-            Self::Crash | Self::Join | Self::Leave => Promises::FreshReads,
-        }
-    }
-
-    fn inject(self, cluster: &Cluster, link: Link, length: Duration) -> Result<()> {
+    /// Returns when the cluster has healed.
+    fn inject(self, cluster: &Cluster, link: Link, length: Duration) -> Result<Disruption> {
         let node = cluster.any_running();
         tracing::info!("{self:?} for {length:.1?}");
+        let began = now();
         match self {
             Self::Crash => {
                 cluster.end(&[node], one_of([End::Sigkill, End::PowerLoss]))?;
@@ -126,6 +179,8 @@ impl Fault {
             Self::Join => cluster.start(cluster.running().len())?,
             Self::Leave => cluster.end(&[node], End::Sigterm)?,
         }
-        Ok(())
+        let ended = now();
+        cluster.await_health(HEALS_WITHIN)?;
+        Ok(Disruption { fault: self, node, began, ended, healed: now() })
     }
 }

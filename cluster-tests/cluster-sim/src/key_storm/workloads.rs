@@ -1,16 +1,21 @@
 //! What applications do with one key. All values, fields and members are numbers, called *items*.
 
+/// So many consecutive requests insert the same item.
+pub(super) const RIVALS: usize = 4;
+
 /// In a command, `@` stands for the key and `#` for an item.
 pub(super) struct Workload {
     /// How the name of the key begins.
     pub(super) name: &'static str,
-    /// Runs before the round, and stores the items below `first_items`.
-    pub(super) create: &'static str,
+    /// These run at once, each on another node, and store the items below `first_items`.
+    pub(super) create: &'static [&'static str],
     pub(super) first_items: usize,
     /// Returns all items, or the count.
     pub(super) read: &'static str,
     /// Requests in one burst. Some kinds take their round trips one after another, and are fewer.
     pub(super) requests: usize,
+    /// Each of these replaces one request in most bursts.
+    pub(super) once: &'static [(Effect, &'static str)],
     pub(super) commands: &'static [(Effect, &'static str)],
 }
 
@@ -32,15 +37,31 @@ pub(super) enum Effect {
     Add,
     /// The same by a read and a write, so it relies on its turn.
     Rewrite,
+    /// Deletes the count, so that the next addition begins at zero.
+    Reset,
+    /// Changes a part of the key that no read asks for.
+    Unrelated,
 }
 
-pub(super) static WORKLOADS: [Workload; 7] = [
+/// A session that is created during the fault, and the next requests of its user.
+pub(super) static LOGIN: Workload = Workload {
+    name: "login",
+    create: &["SET @ 0 EX 900"],
+    first_items: 1,
+    read: "GET @",
+    requests: 3,
+    once: &[(Effect::Logout, "DEL @")],
+    commands: &[(Effect::Read, "GET @")],
+};
+
+pub(super) static WORKLOADS: [Workload; 9] = [
     Workload {
         name: "session:string",
-        create: "SET @ 0 EX 900",
+        create: &["SET @ 0 EX 900"],
         first_items: 1,
         read: "GET @",
         requests: 24,
+        once: &[(Effect::Logout, "DEL @")],
         commands: &[
             (Effect::Replace, "SET @ # EX 900"),
             (Effect::Replace, "MULTI; GET @; SET @ # EX 900; EXEC"),
@@ -49,10 +70,11 @@ pub(super) static WORKLOADS: [Workload; 7] = [
     },
     Workload {
         name: "session:hash",
-        create: "HSET @ 0 ada; EXPIRE @ 900",
+        create: &["HSET @ 0 ada; EXPIRE @ 900"],
         first_items: 1,
         read: "HKEYS @",
         requests: 32,
+        once: &[(Effect::Logout, "DEL @")],
         commands: &[
             (Effect::Store, "HSET @ # ada"),
             (Effect::Store, "MULTI; HLEN @; HSET @ # ada; EXPIRE @ 900; EXEC"),
@@ -60,11 +82,30 @@ pub(super) static WORKLOADS: [Workload; 7] = [
         ],
     },
     Workload {
+        name: "lock",
+        create: &["DEL @"],
+        first_items: 0,
+        read: "GET @",
+        requests: RIVALS,
+        once: &[],
+        commands: &[(Effect::Insert, "SET @ # NX EX 900")],
+    },
+    Workload {
+        name: "fields",
+        create: &["HSET @ a 0", "HSET @ b 0"],
+        first_items: 0,
+        read: "HGET @ a",
+        requests: 12,
+        once: &[(Effect::Reset, "HDEL @ a"), (Effect::Unrelated, "HDEL @ b")],
+        commands: &[(Effect::Add, "HINCRBY @ a 1")],
+    },
+    Workload {
         name: "code",
-        create: "SET @ 0 EX 900",
+        create: &["SET @ 0 EX 900"],
         first_items: 1,
         read: "GET @",
         requests: 8,
+        once: &[],
         commands: &[
             (Effect::Take, "GETDEL @"),
             (Effect::Take, "DEL @"),
@@ -73,10 +114,11 @@ pub(super) static WORKLOADS: [Workload; 7] = [
     },
     Workload {
         name: "counter",
-        create: "DEL @",
+        create: &["DEL @"],
         first_items: 0,
         read: "GET @",
         requests: 24,
+        once: &[],
         commands: &[
             (Effect::Add, "INCR @"),
             (Effect::Add, "MULTI; INCR @; PTTL @; EXPIRE @ 900; EXEC"),
@@ -84,18 +126,20 @@ pub(super) static WORKLOADS: [Workload; 7] = [
     },
     Workload {
         name: "set",
-        create: "SADD @ 0 1 2",
+        create: &["SADD @ 0 1 2"],
         first_items: 3,
         read: "SMEMBERS @",
         requests: 24,
+        once: &[],
         commands: &[(Effect::Insert, "SADD @ #"), (Effect::Take, "SREM @ #")],
     },
     Workload {
         name: "script",
-        create: "SET @ 0 EX 900",
+        create: &["SET @ 0 EX 900"],
         first_items: 0,
         read: "GET @",
         requests: 24,
+        once: &[],
         commands: &[(
             Effect::Rewrite,
             "EVAL local_n=redis.call('GET',KEYS[1])+1_redis.call('SET',KEYS[1],n,'EX',900)_return_n 1 @",
@@ -103,10 +147,11 @@ pub(super) static WORKLOADS: [Workload; 7] = [
     },
     Workload {
         name: "two-keys",
-        create: "DEL @",
+        create: &["DEL @"],
         first_items: 0,
         read: "GET @",
         requests: 5,
+        once: &[],
         commands: &[
             (Effect::Add, "EVAL return_redis.call('INCR',KEYS[1]) 2 @ @:other"),
             (Effect::Add, "EVAL return_redis.call('INCR',KEYS[2]) 2 @:other @"),
