@@ -71,8 +71,12 @@ impl Excuses {
 
     /// The same for the write that has created the key.
     pub(super) fn may_miss_creation(&self, read: &Call, creation: &Call) -> bool {
-        let Some(Disruption { fault, began, ended, .. }) = self.disruption else { return false };
-        let is_noticed = fault == Fault::Pause && ended - began >= NOTICED_PAUSE;
+        let Some(Disruption { fault, node, began, ended, .. }) = self.disruption else {
+            return false;
+        };
+        // The paused node asks for the sake of its own clients, not before it answers a peer (rule N6).
+        let is_noticed =
+            fault == Fault::Pause && read.node == node && ended - began >= NOTICED_PAUSE;
         self.may_miss(read, creation) && !(is_noticed && self.end_of(creation) < ended)
     }
 

@@ -71,7 +71,7 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
 
     let fault = in_turn(cluster, &FAULTS);
     if fault == Fault::Pause && in_turn(cluster, &[false, true, true, true]) {
-        // In a younger cluster, each node asks the others before it calls a key absent.
+        // While a member is new, the others ask it before they call a key absent, even without a pause.
         sleep(Duration::from_millis(NEWCOMER_MS));
     }
     // Some faults outlast a lease, and some end after the removal of their node.
