@@ -16,12 +16,15 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use parking_lot::MutexGuard;
-use session::{SKEW_MS_MAX, Time};
+use protocol::{Ack, Commit, Lifecycle};
+use session::{SKEW_MS_MAX, Time, VersionVector};
 
 use crate::entry::Entry;
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
 use crate::reading::Needs;
 use crate::record::{NEVER, Record};
+use crate::sessions::RecordId;
+use crate::writing::Attempt;
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// A database and a name.
@@ -39,6 +42,8 @@ pub(crate) struct Provisional {
     given: BTreeMap<Name, GivenExpiry>,
     /// The expiries that the batch has last read or tried to write, unless it has removed the key.
     expected: BTreeMap<Name, Time>,
+    /// The record that the batch has last created for each key, unless it is known to have ended.
+    created: BTreeMap<Name, (RecordId, VersionVector)>,
 }
 
 #[derive(Clone, Copy)]
@@ -136,6 +141,35 @@ impl<H: Host> Keyspace<H> {
             return entry.expiry();
         }
         self.expiry_to_store(key, entry, self.expiry_of(key, entry))
+    }
+
+    pub(crate) fn note_creation(&self, key: Key<'_>, id: RecordId, version: &VersionVector) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.created.insert(name_of(key), (id, version.clone()));
+        }
+    }
+
+    /// True if `fetched` comes from a slow owner that lacks the record which the batch has created.
+    /// The batch would take its key for deleted, and leave the provisional expiry on it.
+    pub(crate) async fn lacks_creation(&self, key: Key<'_>, fetched: &[Record]) -> Result<bool> {
+        let created = self.provisional().and_then(|it| it.created.get(&name_of(key)).cloned());
+        let Some((id, context)) = created else { return Ok(false) };
+        if fetched.iter().any(|record| record.id == id) {
+            return Ok(false);
+        }
+        // Unlike a fetch, a commit names a version, and so tells a missing record from an ended one.
+        let probe = Commit {
+            key: id,
+            lifecycle: Lifecycle::Keep,
+            context,
+            edits: Vec::new(),
+            level: Ack::All,
+        };
+        let is_alive = Box::pin(self.commit_edits(probe)).await? == Attempt::Written;
+        if !is_alive && let Some(mut provisional) = self.provisional() {
+            provisional.created.remove(&name_of(key));
+        }
+        Ok(is_alive)
     }
 
     /// True if a script has given this record its expiry, and has yet to replace that expiry.

@@ -9,7 +9,7 @@ use session::Slot;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::entry::Entry;
-use crate::limits::{LOOKUP_RETRY_INTERVAL, SCAN_SLOTS_MAX};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN, SCAN_SLOTS_MAX};
 use crate::record::{self, Record};
 use crate::sessions::{KeyHash, LocalRecords, RecordData, RecordId, record_ids_of_slot};
 use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
@@ -145,9 +145,7 @@ impl<H: Host> Keyspace<H> {
         }
         let mut found = match local {
             Some(found) if found.meets(needs) => found,
-            Some(_) | None => {
-                Box::pin(self.in_time(self.fetch(key.database, hash.record_ids()))).await?
-            }
+            Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,
         };
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.meets(needs);
@@ -167,6 +165,17 @@ impl<H: Host> Keyspace<H> {
             return Some(found);
         }
         self.read_local_key(hash, |local| Some(FoundRecords::among(local, |_| true)))
+    }
+
+    /// Like [`fetch`](Self::fetch), but a script or transaction finds the key that it has created.
+    async fn fetch_key(&self, key: Key<'_>, hash: &KeyHash) -> Result<FoundRecords> {
+        loop {
+            let found = self.fetch(key.database, hash.record_ids()).await?;
+            if !self.lacks_creation(key, &found.records).await? {
+                return Ok(found);
+            }
+            sleep(PAUSE_MIN).await;
+        }
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,

@@ -227,6 +227,7 @@ impl<H: Host> Keyspace<H> {
         }
         self.attempt_of(&outcome)?;
         if let CommitOutcome::Done(receipt) = outcome {
+            self.note_creation(key, id, &receipt.version);
             return Ok(Creation::Done(id, receipt.version));
         }
         // Another command has seen and ended the record already.

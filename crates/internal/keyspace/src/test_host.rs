@@ -33,6 +33,8 @@ pub(crate) struct TestHost {
     pub(crate) commits: Arc<Mutex<Vec<usize>>>,
     /// How often a handle has fetched records.
     pub(crate) fetches: Arc<Mutex<usize>>,
+    /// If true, the next fetch finds nothing, as on an owner that has missed the writes.
+    pub(crate) is_next_fetch_stale: Arc<Mutex<bool>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
 }
@@ -66,6 +68,7 @@ impl TestHost {
             has_copies: true,
             commits: Arc::default(),
             fetches: Arc::default(),
+            is_next_fetch_stale: Arc::default(),
             acknowledgements: Arc::default(),
         }
     }
@@ -188,7 +191,11 @@ impl Host for TestHost {
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
             loop {
                 if let Event::RangeRead(_, page) = node.poll_event().unwrap() {
-                    return Ok(page.unwrap());
+                    let mut page = page.unwrap();
+                    if std::mem::take(&mut *self.is_next_fetch_stale.lock()) {
+                        page.sessions.clear();
+                    }
+                    return Ok(page);
                 }
             }
         })

@@ -202,6 +202,23 @@ async fn a_script_fails_unless_the_owners_keep_its_new_key_before_any_clock_ends
 }
 
 #[tokio::test]
+async fn a_script_tells_an_owner_that_lacks_its_new_key_from_a_deletion() {
+    for (is_deleted, ttl) in [(false, Ttl::Never), (true, Ttl::Absent)] {
+        let mut host = TestHost::new();
+        host.has_copies = false;
+        let keys = host.keyspace();
+        let batch = script(&keys).await;
+        batch.keys().add_integer(KEY, None, 1).await.unwrap();
+        if is_deleted {
+            keys.delete(KEY).await.unwrap();
+        }
+        *host.is_next_fetch_stale.lock() = true;
+        batch.finish().await.unwrap();
+        assert_eq!(keys.ttl(KEY).await, Ok(ttl));
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_creates_a_key_with_the_expiry_that_follows() {
     let keys = TestHost::new().keyspace();
     let planned = [(KEY, HOUR), (key("by script"), HOUR)];
