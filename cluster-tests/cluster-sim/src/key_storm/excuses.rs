@@ -52,8 +52,10 @@ impl Excuses {
         let Some(Disruption { fault, node, ended, .. }) = self.disruption_of(write) else {
             return false;
         };
-        // A node without a copy asks an owner, which may be the slow node.
-        let may_ask = self.mode == Mode::PrimaryBackup;
+        // A node without a copy asks an owner, which may be the slow node. So does a node that was
+        // removed during its pause, and the owners may still lack its own writes.
+        let may_ask =
+            self.mode == Mode::PrimaryBackup || (fault == Fault::Pause && read.node == node);
         if read.is_final || (read.node == write.node && !may_ask) {
             return false;
         }
@@ -62,7 +64,7 @@ impl Excuses {
             Fault::Crash | Fault::Join | Fault::Leave => false,
             Fault::Loss => read.sent < written + CATCHES_UP_WITHIN,
             Fault::Pause => {
-                (may_ask || read.node == node || write.node == node)
+                (may_ask || write.node == node)
                     && self.end_of(read) >= ended
                     && read.sent < written.max(ended) + CATCHES_UP_WITHIN
             }
