@@ -50,8 +50,9 @@ pub(crate) struct Entry {
     pub(crate) live: Vec<Record>,
     /// Hashes without fields and sets without members. An addition may be on its way to them.
     pub(crate) empty: Vec<Record>,
-    /// Records that will never count again. Expired markers come last: a marker must outlast the
-    /// records that it hides.
+    /// Records that do not count, and that the next write ends. Until then, a record that only a
+    /// newer kind hides counts again if the newer records expire. Expired markers come last: a marker
+    /// must outlast the records that it hides.
     pub(crate) dead: Vec<Record>,
     /// True if the name is final and was deleted.
     pub(crate) is_write_blocked: bool,

@@ -13,10 +13,11 @@
 //!   A signed lease is *wanted*, and the node with the earliest signature is *next*.
 //! - A holder that ends its lease for other nodes *yields*. Like any node that is not next, it leaves
 //!   the lease free for a while before it tries to create one.
-//! - A waiting node *takes over* if it ends the lease of a silent holder before the expiry. It does so
-//!   only for a command that tolerates a second turn (`Scope::takes_over`), such as `DEL` or `INCR`, and
-//!   never for Lua or `GETDEL`.
-//! - A script *misses* its turn if its time runs out before its node has the lease.
+//! - A waiting node *takes over* if it ends a lease before the expiry, because the holder has been
+//!   silent for [`STALLED_MS`] (250 ms). It does so only for a command that tolerates a second turn
+//!   (`Scope::takes_over`), such as `DEL` or `INCR`. Lua and `GETDEL` wait for the expiry.
+//! - A script *misses* its turn if its time runs out before its node has the lease. `DEL` and `INCR`
+//!   then go on without a turn; Lua and `GETDEL` fail.
 //!
 //! Invariant: while all nodes answer and none joins or leaves, a key has at most one lease (rule D14),
 //! and the owners of the key have every write under a lease before that lease ends (rule Q4).

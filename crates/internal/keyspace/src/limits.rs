@@ -95,7 +95,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(crate) const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Life of the lease under which a node runs the scripts of one key, in milliseconds. After a crash,
-/// the other nodes take over within the default of `resp.wait_max`.
+/// the lease expires within the default of `resp.wait_max`.
 pub(crate) const LEASE_MS: u64 = 3_000;
 
 /// A script renews its lease after this time.
