@@ -155,6 +155,12 @@ impl<H: Host> Keyspace<H> {
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
+                for rival in &entry.live {
+                    // An owner that lacked `own` has told the creator of `rival` that it has won.
+                    if rival.id != first && rival.data.attributes.register(SOLE).is_some() {
+                        return Ok(Creation::AlreadyExists);
+                    }
+                }
                 if self.inner.settings.ack_required {
                     // The first attempt may have failed for lack of acknowledgements.
                     // Rule required-acks (C2).
@@ -379,6 +385,12 @@ mod tests {
         let Creation::Done(winner_id, _) = winner else { panic!("the lock is free") };
         assert_ne!(winner_id, lost);
         assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
+        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner.clone()));
+
+        // A plain write beside the first attempt is no rival, but a second sole record is.
+        let plain = NewRecord { content: Vec::new(), ..new };
+        keys.create_as(lost, &plain, COMMIT_TIMEOUT).await.unwrap();
         assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner));
+        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
     }
 }
