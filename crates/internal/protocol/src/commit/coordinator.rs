@@ -56,7 +56,7 @@ pub(crate) fn next_coordinator(
     let answers = |owner: Incarnation| {
         let recently = now.minus(FORWARD_WITHOUT_PROBE_MS);
         let since = outgoing.probed_at.map_or(recently, |probed| probed.min(recently));
-        cluster.last_received(owner).is_some_and(|at| at >= since)
+        was_heard_since(cluster, owner, since)
     };
     let best = coordinator(cluster, options, commit, may_ask);
     let needs_no_probe = waits_for_first_owner(options, commit);
@@ -65,23 +65,44 @@ pub(crate) fn next_coordinator(
     }
     // Conditional edits wait for the first owner until it is suspected; sign-ins that may end
     // another session, only until it had time to answer a probe.
-    let awaits_best = is_conditional(options, commit)
-        && match creates_sole_session(commit) {
-            // Rule sole-session (D14).
-            true => {
-                let first = best.and_then(|owner| outbox.peer(owner));
-                now.since(outgoing.began) < first.map_or(STALLED_MS, PeerOutbox::stalled_ms)
-                    && !best.is_some_and(|owner| skips_owner(cluster, outbox, commit, owner, now))
-            }
-            false => outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS),
-        };
-    if awaits_best {
-        return None;
-    }
-    let other = coordinator(cluster, options, commit, |owner| may_ask(owner) && answers(owner));
+    let other = if creates_sole_session(commit) {
+        sole_creator(cluster, options, outbox, outgoing, now)
+    } else if is_conditional(options, commit)
+        && outgoing.probed_at.is_none_or(|at| now.since(at) < FORWARD_WITHOUT_PROBE_MS)
+    {
+        None
+    } else {
+        coordinator(cluster, options, commit, |owner| may_ask(owner) && answers(owner))
+    };
     // An owner that is leaving gets them only if no other owner may (rule V12).
     let leaves = |owner: Incarnation| cluster.view.is_leaving(owner);
     other.filter(|other| !leaves(*other) || best.is_some_and(leaves))
+}
+
+/// The owner that creates a sole session; `None` until that owner answers a probe. All nodes must
+/// choose the same owner, so each owner gets its time to answer before a later one is chosen.
+// Rule sole-session (D14).
+fn sole_creator(
+    cluster: &Cluster,
+    options: &Options,
+    outbox: &Outbox,
+    outgoing: &OutgoingCommit,
+    now: Time,
+) -> Option<Incarnation> {
+    let commit = &outgoing.commit;
+    let creator = coordinator(cluster, options, commit, |owner| {
+        let stalled_ms = outbox.peer(owner).map_or(STALLED_MS, PeerOutbox::stalled_ms);
+        let has_had_time = now.since(outgoing.began) >= stalled_ms;
+        outgoing.may_ask(owner, now)
+            && !skips_owner(cluster, outbox, commit, owner, now)
+            && (!has_had_time || was_heard_since(cluster, owner, outgoing.began))
+    })?;
+    let since = outgoing.began.min(now.minus(FORWARD_WITHOUT_PROBE_MS));
+    (creator == cluster.local || was_heard_since(cluster, creator, since)).then_some(creator)
+}
+
+fn was_heard_since(cluster: &Cluster, owner: Incarnation, since: Time) -> bool {
+    cluster.last_received(owner).is_some_and(|at| at >= since)
 }
 
 /// True if this commit creates a lease, and the owner has stopped answering. All commands for a key

@@ -40,7 +40,13 @@ impl ReadContext<'_> {
                 && !matches!(self.store.get(*key), Some(StateRef::Ended(_)))
         };
         let sessions = best.into_iter().flat_map(|(_, page)| &page.sessions);
-        let sessions: Vec<_> = sessions.filter(counts).cloned().collect();
+        let mut sessions: Vec<_> = sessions.filter(counts).cloned().collect();
+        // The writes of this node may still be on their way to that owner. Two different sessions
+        // with one key are both about to end.
+        sessions.retain_mut(|(key, session)| match self.store.session(*key) {
+            Some(own) => session.join(own).is_ok(),
+            None => true,
+        });
         let all = pages.iter().flat_map(|(_, page)| &page.sessions);
         let mut unconfirmed: BTreeSet<SessionKey> =
             all.filter(counts).map(|(key, _)| *key).collect();

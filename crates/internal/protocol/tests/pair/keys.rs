@@ -7,7 +7,7 @@ use protocol::{
     Ack, Commit, CommitOutcome, KeyRange, Lifecycle, Message, OpenOutcome, RangePage, StateRef,
     Violation,
 };
-use session::reserved::{EXPIRES_AT, NAMESPACE, SOLE};
+use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
 use session::{Edit, SessionKey, Time, UserName};
 
 use crate::support::membership::SLOTS;
@@ -164,6 +164,25 @@ fn an_owner_in_an_old_layout_lists_the_sessions_that_it_has_missed() {
     assert_eq!(keys(&page), [key_of(&ada, 2)]);
 }
 
+/// Tests rule range-reads (N5).
+#[test]
+fn a_leaving_owner_reads_its_write_before_the_next_owner_has_it() {
+    let mut net = Net::agreed(3, 3, 0);
+    let key = net.key_owned_by(&[0, 1, 2]);
+    create(&mut net, 0, key);
+    net.hold_views();
+    net.resize(2);
+    net.deliver_view(&[0, 1, 2]);
+    net.report_first(3);
+    net.deliver_view(&[0, 1]);
+    net.lose_replication_from(2);
+    let write = net.edits(2, key, vec![set("v", "new")]);
+    let written = net.commit(2, Commit { level: Ack::Local, ..write }).version;
+    let page = net.read_range(2, slot_of(key)).expect("the owners answer");
+    assert!(!net.version(0, key).covers_all(&written));
+    assert_eq!(page.sessions[0].1.version, written);
+}
+
 /// Tests rule confirm-with-next-owner (N4): while the next owner catches up, the leaving one answers.
 #[test]
 fn a_leaving_owner_lists_until_the_next_one_is_synced() {
@@ -237,6 +256,35 @@ fn a_sole_creation_waits_for_the_first_owner_as_long_as_a_write_does() {
     assert!((STALLED_MS..STALLED_MS + 2 * TICK_MS).contains(&net.now.since(began)));
     let creation = session_of(&mut net, owners[1], &lock, 2, SOLE);
     assert_eq!(net.try_commit(owners[1], creation), CommitOutcome::TooManySessions);
+}
+
+/// Tests rule sole-session (D14): in the later rounds, the survivors know that the first owner is
+/// silent, and have not heard from each other lately.
+#[test]
+fn the_survivors_of_a_crash_create_one_lease() {
+    let mut net = Net::synced(4);
+    let lease = user("lease");
+    let owners = net.owners(0, lease.key());
+    net.crash(owners[0]);
+    for round in 0..3 {
+        net.run_ms(100);
+        let mut asked = Vec::new();
+        for (number, &host) in (3 * round..).zip(&owners[1..]) {
+            let mut creation = session_of(&mut net, host, &lease, number, SOLE);
+            creation.edits[0] = set(NAMESPACE, PORT_NAMESPACE);
+            creation.level = Ack::One;
+            asked.push((host, creation.key, net.ask(host, creation)));
+        }
+        let mut begun = Vec::new();
+        for (host, key, ticket) in asked {
+            match net.outcome(host, ticket) {
+                CommitOutcome::Done(_) => begun.push(key),
+                other => assert_eq!(other, CommitOutcome::TooManySessions),
+            }
+        }
+        assert_eq!(begun.len(), 1, "round {round}");
+        net.log_out(owners[1], begun[0], Ack::One);
+    }
 }
 
 /// Tests rule tombstone-until-expiry (T6).
