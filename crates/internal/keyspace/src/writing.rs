@@ -122,7 +122,7 @@ impl<H: Host> Keyspace<H> {
         entry: &Entry,
     ) -> Result<Creation> {
         self.end_all(&entry.empty, EXPIRED).await?;
-        new.content.push(Edit::SetRegister(AttributeName::from_static(SOLE), "".into()));
+        new.content.push(sole_mark());
         let first = new.random_id();
         let created = self.create_as(first, &new, FIRST_ATTEMPT).await;
         if created != Err(KeyspaceError::Unavailable) {
@@ -155,16 +155,8 @@ impl<H: Host> Keyspace<H> {
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
-                for rival in &entry.live {
-                    // An owner that lacked `own` has told the creator of `rival` that it has won.
-                    if rival.id != first && rival.data.attributes.register(SOLE).is_some() {
-                        return Ok(Creation::AlreadyExists);
-                    }
-                }
-                if self.inner.settings.ack_required {
-                    // The first attempt may have failed for lack of acknowledgements.
-                    // Rule required-acks (C2).
-                    self.edit(own, Vec::new()).await?;
+                if !self.scope.skips_backups || self.inner.settings.ack_required {
+                    self.confirm_sole(new.key, own).await?;
                 }
                 return Ok(Creation::Done(first, own.data.version.clone()));
             }
@@ -173,6 +165,19 @@ impl<H: Host> Keyspace<H> {
             tokio::time::sleep(LOOKUP_RETRY_INTERVAL).await;
         }
         Err(KeyspaceError::Unavailable)
+    }
+
+    /// Brings `own` to all owners, because its creation may have reached only some. Fails if an
+    /// owner that lacked `own` has let a rival win. Both records then stay: each may have additions.
+    // Rules sole-session (D14), required-acks (C2).
+    async fn confirm_sole(&self, key: Key<'_>, own: &Record) -> Result<()> {
+        self.commit_edits(editing(own, vec![sole_mark()])).await?;
+        for rival in self.entry_to_write(key).await?.live {
+            if rival.id != own.id && rival.data.attributes.register(SOLE).is_some() {
+                return Err(KeyspaceError::Unavailable);
+            }
+        }
+        Ok(())
     }
 
     /// One attempt to create a record. `timeout` limits the search for an owner.
@@ -334,6 +339,10 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
+fn sole_mark() -> Edit {
+    Edit::SetRegister(AttributeName::from_static(SOLE), "".into())
+}
+
 pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
     let context = record.data.version.clone();
     Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
@@ -378,19 +387,20 @@ mod tests {
             key: Key { database: 0, name: b"lock" },
             role: Role::Data(Kind::String),
             expiry: Time(u64::MAX),
-            content: vec![Edit::SetRegister(AttributeName::from_static(SOLE), "".into())],
+            content: vec![sole_mark()],
         };
         let lost = new.random_id();
         let winner = keys.create_sole_again(&new, lost).await.unwrap();
         let Creation::Done(winner_id, _) = winner else { panic!("the lock is free") };
         assert_ne!(winner_id, lost);
         assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
-        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner.clone()));
+        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner));
 
         // A plain write beside the first attempt is no rival, but a second sole record is.
         let plain = NewRecord { content: Vec::new(), ..new };
         keys.create_as(lost, &plain, COMMIT_TIMEOUT).await.unwrap();
-        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner));
-        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
+        let again = keys.create_sole_again(&new, winner_id).await;
+        assert!(matches!(again, Ok(Creation::Done(id, _)) if id == winner_id));
+        assert_eq!(keys.create_sole_again(&new, lost).await, Err(KeyspaceError::Unavailable));
     }
 }
