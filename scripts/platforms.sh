@@ -100,7 +100,7 @@ check_arm64_files() {
     read -r architecture layer < <(cd "$image" && python3 -c '
 import json
 [image] = json.load(open("manifest.json"))
-print(json.load(open(image["Config"]))["architecture"], *image["Layers"])')
+print(json.load(open(image["Config"]))["architecture"], image["Layers"][0])')
     [[ $architecture == arm64 ]] || fail "the image is for $architecture"
     tar -xOf "$image/$layer" usr/local/bin/replica-node | cmp "$2" -
 }

@@ -23,10 +23,11 @@ locked() {
     cargo pkgid "$1" | sed 's/.*@//; s/\./_/g'
 }
 aws_lc=aws_lc_$(locked aws-lc-sys)
+aws_lc_options="['universal', 'aws_lc_has_native_private_seed']"
 libraries=("ring_core_$(locked ring)_" "$aws_lc" "aws_lc_rs_$(locked aws-lc-rs)_sys" mimalloc lua)
 arguments=()
 for target in "${TARGETS[@]}"; do
-    arguments+=(--target "$target" --config "target.$target.$aws_lc.rustc-cfg=['universal']")
+    arguments+=(--target "$target" --config "target.$target.$aws_lc.rustc-cfg=$aws_lc_options")
     for library in "${libraries[@]}"; do
         arguments+=(--config "target.$target.$library.rustc-link-lib=[]")
     done
