@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{HybridTime, Incarnation, SessionKey, Slot, Time};
 
 use crate::limits::{
-    EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS, STALLED_MS,
+    EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS, STALLED_MS, SUSPECT_MS,
 };
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
@@ -384,7 +384,11 @@ impl Cluster {
         }
         let mut owners = self.placement.owners(key.slot());
         if silence.has_just_ended(now) && owners.any(|owner| owner != self.local) {
-            RECONNECT_GRACE_MS
+            // Peers that have removed this process accept a new link, but answer no fetch. This
+            // process needs a moment more to learn of its removal.
+            let has_reconnected =
+                now.since(self.links_changed) < SUSPECT_MS && !self.connected.is_empty();
+            if has_reconnected { SUSPECT_MS } else { RECONNECT_GRACE_MS }
         } else if silence.is_ongoing(now) && owners.any(|owner| self.is_reachable(owner)) {
             STALLED_MS
         } else {

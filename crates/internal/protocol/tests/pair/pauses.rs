@@ -77,6 +77,21 @@ fn a_node_that_resumes_waits_for_a_link_that_its_peer_has_closed() {
     assert!(matches!(net.opened(0, ticket), OpenOutcome::Session { .. }));
 }
 
+/// A peer that has removed the node answers none of its fetches.
+#[test]
+fn a_node_that_has_reconnected_waits_longer_for_an_answer() {
+    let mut net = resumed(2, 1, 10_000);
+    net.lose(|_| true);
+    net.set_link(0, 1, false);
+    let ticket = net.ask_open(0, key(1), None);
+    net.run_ms(RECONNECT_GRACE_MS / 2);
+    net.set_link(0, 1, true);
+    net.run_ms(RECONNECT_GRACE_MS);
+    assert!(!net.hosts[0].opened.contains_key(&ticket));
+    net.run_ms(SUSPECT_MS - RECONNECT_GRACE_MS);
+    assert_eq!(net.hosts[0].opened[&ticket], OpenOutcome::NotFound);
+}
+
 #[test]
 fn a_node_finds_a_session_from_within_a_cut() {
     for (cut_ms, healed_ms) in [(SILENCE_MS, 0), (10_000, SILENCE_MS)] {
