@@ -5,7 +5,7 @@ use protocol::limits::{
 };
 use protocol::{
     Ack, Commit, CommitOutcome, KeyRange, Lifecycle, Message, OpenOutcome, RangePage, StateRef,
-    Violation,
+    Ticket, Violation,
 };
 use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
 use session::{Edit, SessionKey, Time, UserName};
@@ -221,6 +221,18 @@ fn a_page_that_leads_back_is_a_violation() {
     assert_eq!(net.hosts[1].violations, [(net.incarnation(0), Violation::MalformedDelta)]);
 }
 
+/// Waits for the creations that these hosts were asked for. Each must succeed or lose to a rival.
+fn begun_sessions(net: &mut Net, asked: &[(usize, SessionKey, Ticket)]) -> Vec<SessionKey> {
+    let mut begun = Vec::new();
+    for &(host, key, ticket) in asked {
+        match net.outcome(host, ticket) {
+            CommitOutcome::Done(_) => begun.push(key),
+            other => assert_eq!(other, CommitOutcome::TooManySessions),
+        }
+    }
+    begun
+}
+
 /// Tests rule sole-session (D14).
 #[test]
 fn of_three_sole_sessions_at_once_one_begins() {
@@ -231,13 +243,7 @@ fn of_three_sole_sessions_at_once_one_begins() {
             let creation = session_of(&mut net, host.into(), &lock, 3 * round + host, SOLE);
             (usize::from(host), creation.key, net.ask(host.into(), creation))
         });
-        let mut begun = Vec::new();
-        for (host, key, ticket) in asked {
-            match net.outcome(host, ticket) {
-                CommitOutcome::Done(_) => begun.push(key),
-                other => assert_eq!(other, CommitOutcome::TooManySessions),
-            }
-        }
+        let begun = begun_sessions(&mut net, &asked);
         assert_eq!(begun.len(), 1, "round {round}");
         net.log_out(round.into(), begun[0], Ack::All);
     }
@@ -275,13 +281,7 @@ fn the_survivors_of_a_crash_create_one_lease() {
             creation.level = Ack::One;
             asked.push((host, creation.key, net.ask(host, creation)));
         }
-        let mut begun = Vec::new();
-        for (host, key, ticket) in asked {
-            match net.outcome(host, ticket) {
-                CommitOutcome::Done(_) => begun.push(key),
-                other => assert_eq!(other, CommitOutcome::TooManySessions),
-            }
-        }
+        let begun = begun_sessions(&mut net, &asked);
         assert_eq!(begun.len(), 1, "round {round}");
         net.log_out(owners[1], begun[0], Ack::One);
     }
