@@ -95,6 +95,31 @@ pub(super) fn locks(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// n3 crashes after it has sent new locks to n1 only, and before it has replied.
+// Tests rule sole-session (D14).
+pub(super) fn crash_in_lock(cluster: &Cluster) -> Result<()> {
+    cluster.set("replication.backups", 2);
+    cluster.form(3)?;
+    // A miss in a younger cluster asks the other nodes, and would find the lock there.
+    sleep(70 * SECOND);
+    cluster.network.cut([(2, 1)]);
+    let (locked, crashed) = in_background(
+        KEYS.into(),
+        |name, _| {
+            let name = name as u8;
+            ensure!(set(cluster, 0, name, 1, Condition::IfAbsent)?, "free lock {name} is refused");
+            ensure!(get(cluster, 1, name)? == Some(1), "n1 has lock {name}, and n2 lacks it");
+            ensure!(!set(cluster, 1, name, 2, Condition::IfAbsent)?, "lock {name} has two holders");
+            Ok(())
+        },
+        || {
+            sleep(SECOND / 10);
+            cluster.end(&[2], End::PowerLoss)
+        },
+    );
+    locked.into_iter().chain([crashed]).collect()
+}
+
 // Tests rule ack-level (C1).
 pub(super) fn suspected_owner(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);

@@ -186,6 +186,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-set-aside", run: keys::delete_while_set_aside },
     Scenario { name: "keys-owners-change", run: keys::owners_change },
     Scenario { name: "keys-locks", run: keys::locks },
+    Scenario { name: "keys-crash-in-lock", run: keys::crash_in_lock },
     Scenario { name: "keys-far-scripts", run: limiters::far_scripts },
     Scenario { name: "keys-far-counters", run: limiters::far_counters },
     Scenario { name: "keys-crash-in-script", run: limiters::crashes },
