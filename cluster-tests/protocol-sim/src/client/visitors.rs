@@ -53,7 +53,7 @@ impl Simulation {
         let Some(record) = self.oracle.records.get(&key) else { return Ok(()) };
         let is_known = record.end_acked.is_some_and(|(got, crashed)| crashed <= got);
         let is_old = |at: u64| at + PROPAGATION_US < request.began_us;
-        let ended = is_known && record.causes.ended_us.is_some_and(is_old);
+        let ended = is_known && record.causes.tombstone_since_us.is_some_and(is_old);
         if ended && self.must_serve_since(request) {
             let detail = format!("serves {key:?}, whose end was acknowledged");
             return Err(Violation::by(host, "I-NORES served", detail));

@@ -38,6 +38,8 @@ pub(crate) struct Causes {
     late_use_us: Option<u64>,
     /// When the first process held its tombstone, in microseconds.
     pub(crate) ended_us: Option<u64>,
+    /// The same, without a tombstone that was lost in more crashes than it had to survive.
+    pub(crate) tombstone_since_us: Option<u64>,
     /// True once it was evicted: it may then disappear without a tombstone, or return.
     pub(crate) was_evicted: bool,
 }
@@ -132,6 +134,7 @@ impl Simulation {
         let now_us = self.now_us;
         let record = self.oracle.records.entry(key).or_default();
         record.causes.was_evicted |= tombstone.reason == EndReason::Evicted;
+        record.causes.tombstone_since_us.get_or_insert(now_us);
         if record.causes.ended_us.is_some() {
             return Ok(());
         }

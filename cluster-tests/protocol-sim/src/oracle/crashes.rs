@@ -65,7 +65,9 @@ impl Simulation {
             incarnation,
             held: seen.ended.is_none().then(|| seen.version.clone()),
         });
-        let ended_here = self.oracle.seen[host].get(&key).is_some_and(|s| s.ended.is_some());
+        let ended_here = self.holds_tombstone(host, key);
+        let ended_elsewhere = (0..self.hosts.len())
+            .any(|other| other != host && self.has_data(other) && self.holds_tombstone(other, key));
         let Some(record) = self.oracle.records.get_mut(&key) else { return Ok(()) };
         record.died.extend(died);
         for index in crashed {
@@ -78,7 +80,15 @@ impl Simulation {
         if let (Some((_, crashed)), true) = (&mut record.end_acked, ended_here) {
             *crashed += 1;
         }
+        let must_survive = record.end_acked.is_some_and(|(got, crashed)| crashed <= got);
+        if ended_here && !ended_elsewhere && !must_survive {
+            record.causes.tombstone_since_us = None;
+        }
         Ok(())
+    }
+
+    fn holds_tombstone(&self, host: usize, key: SessionKey) -> bool {
+        self.oracle.seen[host].get(&key).is_some_and(|seen| seen.ended.is_some())
     }
 
     /// The smallest number of owners besides the first, over all layouts in force.
