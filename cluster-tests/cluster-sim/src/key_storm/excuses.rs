@@ -86,12 +86,13 @@ impl Excuses {
     pub(super) fn may_lack_turn(&self, call: &Call) -> bool {
         let names = ["DEL", "HDEL", "HINCRBY", "INCR", "SADD", "SREM"];
         let may_proceed = names.iter().any(|name| call.commands.starts_with(name));
+        let may_have_given_up = may_proceed && self.end_of(call) > call.sent + SECOND;
         let Some(Disruption { fault, ended, .. }) = self.disruption_of(call) else {
-            return self.is_far && may_proceed && self.end_of(call) > call.sent + SECOND;
+            return self.is_far && may_have_given_up;
         };
         match fault {
-            // The lease of such a command can be lost with its first owner. The restart is a join.
-            Fault::Crash => may_proceed || self.end_of(call) >= ended,
+            // A crash delays commands at any distance. The restart is a join.
+            Fault::Crash => may_have_given_up || self.end_of(call) >= ended,
             // Lost packets make a node seem frozen.
             Fault::Pause | Fault::Loss | Fault::Join | Fault::Leave => true,
         }
