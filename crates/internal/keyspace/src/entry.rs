@@ -11,7 +11,7 @@
 //!
 //! 1. `dead`, if it was created before the expiry of a marker, even of a marker that has expired.
 //! 2. `dead`, if it has expired. Each record has an expiry of its own, but the latest string takes all
-//!    strings with it that were created before its expiry.
+//!    strings with it that were created before its expiry, and all older records of other kinds.
 //! 3. `empty`, if it is a hash without fields, or a set or sorted set without members.
 //! 4. `live`, if it has the kind of the newest record that is left; otherwise `dead`.
 //!
@@ -51,8 +51,8 @@ pub(crate) struct Entry {
     /// Hashes without fields and sets without members. An addition may be on its way to them.
     pub(crate) empty: Vec<Record>,
     /// Records that do not count, and that the next write ends. Until then, a record that only a
-    /// newer kind hides counts again if the newer records expire. Expired markers come last: a marker
-    /// must outlast the records that it hides.
+    /// newer hash or set hides counts again if the newer records expire. The latest string and then
+    /// the expired markers come last: they must outlast the records that they hide.
     pub(crate) dead: Vec<Record>,
     /// True if the name is final and was deleted.
     pub(crate) is_write_blocked: bool,
@@ -73,13 +73,19 @@ impl Entry {
             .sort_unstable_by_key(|it| (it.role == Role::Marker, Reverse(it.data.header.created)));
         let markers = records.iter().filter(|it| it.role == Role::Marker);
         let blocked_until = markers.map(Record::end).max().unwrap_or_default();
-        let string_end = latest_string(&records).map_or(NEVER, Record::end);
+        let (string_created, string_end) = match latest_string(&records) {
+            Some(string) => (Some(string.data.header.created), string.end()),
+            None => (None, NEVER),
+        };
         let mut entry = Self { is_write_blocked: now < blocked_until, now, ..Self::default() };
         for record in records {
-            // An earlier string must not appear again when the one that replaced it expires. A record
-            // that was created after `string_end` has begun the key anew.
-            let shares_string_end =
-                record.role == Role::Data(Kind::String) && record.created() < string_end;
+            // An earlier value must not appear again when the string that replaced it expires. A
+            // record that was created after `string_end` has begun the key anew.
+            let shares_string_end = match record.role {
+                Role::Data(Kind::String) => record.created() < string_end,
+                Role::Data(_) => Some(record.data.header.created) < string_created,
+                Role::Marker => false,
+            };
             let is_expired = record.end() <= now || (shares_string_end && string_end <= now);
             let is_empty = record::is_empty(&record.data, record.role);
             match record.role {
@@ -97,6 +103,9 @@ impl Entry {
                 Role::Data(_) => entry.dead.push(record),
             }
         }
+        entry.dead.sort_by_key(|it| {
+            (it.role == Role::Marker, Some(it.data.header.created) == string_created)
+        });
         entry.has_expired &= entry.live.is_empty();
         if let Some(latest) = latest_string(&entry.live)
             && entry.live.iter().any(|it| counters::is_in_string(&it.data))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use session::{AttributeName, Edit};
+use session::{AttributeName, Edit, Time};
 
 use crate::claims::WithoutTurn;
 use crate::counters::Counters;
@@ -125,7 +125,7 @@ impl<H: Host> Keyspace<H> {
                 entry.expect(Kind::Hash)?;
             }
             for older in entry.live.iter().skip(1) {
-                Box::pin(self.replace_counts(older, writes)).await?;
+                Box::pin(self.replace_in_older(older, writes, entry.expiry())).await?;
             }
             let record = entry.live.first();
             let counters = Counters::of(record.or_else(|| entry.reusable(Kind::Hash)));
@@ -138,14 +138,15 @@ impl<H: Host> Keyspace<H> {
         Ok(Attempt::Written)
     }
 
-    /// Writes the fields that have counters in an older record to that record too. The same commit
-    /// clears these counters, so no read adds them to the new value.
-    async fn replace_counts(&self, older: &Record, writes: &[Edit]) -> Result<()> {
+    /// Writes a field to an older record too if that record has counters for it, or would show the
+    /// old value after `expiry`, when the newest record expires. The same commit clears the counters,
+    /// so no read adds them to the new value.
+    async fn replace_in_older(&self, older: &Record, writes: &[Edit], expiry: Time) -> Result<()> {
         let counters = Counters::of([older]);
         let mut edits = Vec::new();
         for write in writes {
             let clearing = counters.clear(write.name());
-            if !clearing.is_empty() {
+            if !clearing.is_empty() || (older.expiry() > expiry && older.holds(write.name())) {
                 edits.extend(clearing);
                 edits.push(write.clone());
             }

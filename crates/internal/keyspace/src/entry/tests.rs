@@ -74,6 +74,21 @@ fn the_string_that_was_written_last_counts_with_its_expiry() {
 }
 
 #[test]
+fn an_expired_string_uncovers_no_older_kind_and_spares_a_newer_one() {
+    let expiring = string(20, Time(100), "a");
+    let entry = at(100, &[&set(10, "older"), &expiring]);
+    assert!(!entry.exists() && entry.has_expired);
+    assert_eq!(at(100, &[&expiring, &set(30, "newer")]).kind(), Some(Kind::Set));
+}
+
+#[test]
+fn half_a_purge_shows_no_replaced_string() {
+    let mut left = at(100, &[&string(10, NEVER, "a"), &string(20, Time(100), "b")]).dead;
+    left.remove(0);
+    assert!(!Entry::new(left, Time(100)).exists());
+}
+
+#[test]
 fn an_expired_counter_that_arrives_late_spares_the_next_one() {
     let one = counters::add(None, &VALUE, 1.into()).unwrap();
     let counter = |ms, expiry| record(Role::Data(Kind::String), ms, expiry, &one);

@@ -1,6 +1,8 @@
-//! Counts in a hash that two nodes have created at once.
+//! Fields and counts in a hash that two nodes have created at once.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 
@@ -70,4 +72,23 @@ async fn half_a_removal_shows_no_replaced_value() {
     let _held_back = keys.host().acknowledgements.lock().await;
     assert_eq!(keys.hash_remove(KEY, &[b"a"]).now_or_never(), None);
     assert_eq!(value_of_a(&keys).await, "100");
+}
+
+#[tokio::test]
+async fn a_replaced_field_does_not_return_when_the_newer_record_expires() {
+    let keys = two_records().await;
+    let mut one_side = keys.entry(KEY).await.unwrap();
+    one_side.live.truncate(1);
+    keys.write_expiry_time(&one_side, one_side.now.plus(1_000)).await.unwrap();
+    keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
+    keys.host().advance_clock(Duration::from_secs(1));
+    assert_eq!(value_of_a(&keys).await, "100");
+}
+
+#[tokio::test]
+async fn a_write_takes_one_commit_if_the_records_expire_together() {
+    let keys = two_records().await;
+    keys.host().commits.lock().clear();
+    keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
+    assert_eq!(*keys.host().commits.lock(), [1]);
 }

@@ -278,7 +278,12 @@ fn compare_raced_keys(
                 redis.call(command).unwrap();
             }
         }
-        for templates in [changes, &[read]].repeat(RACED_CHANGES) {
+        let (read, read_renamed) = ([read], [&*read.replace("$k", "$k:new")]);
+        let mut rounds = [changes, &read].repeat(RACED_CHANGES);
+        rounds.extend([&["EXPIRE $k 100000", "PERSIST $k"][..]; 2]);
+        rounds.push(&["RENAME $k $k:new", "DEL $k", "EXPIRE $k 0", "SET $k 1"]);
+        rounds.extend([&read[..], &read_renamed]);
+        for templates in rounds {
             let client = &mut clients[commands.rng.usize(..3)][0];
             let pipeline = commands.for_raced_keys(templates, kind);
             for command in &pipeline {
