@@ -125,12 +125,12 @@ pub(crate) const PROBE_TIMEOUT_FRACTION: f64 = 1.0 / 3.0;
 /// How often the result of a probe is checked.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Shortest time between two pings of a stalled connection. It is a little shorter than the time
+/// Shortest time between two checks for a stalled connection. It is a little shorter than the time
 /// between two heartbeats, which may be late by a tick.
 pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A link is replaced if only its data connection gets no answer for this long. With heartbeats
-/// that is seven pings, which a lossy path hardly loses in a row.
+/// that is at least seven pings, which a lossy path hardly loses in a row.
 pub(crate) const DATA_STALL_MAX: Duration = Duration::from_secs(4);
 
 /// Data makes room for heartbeats only if its round trip has grown by more than this. Otherwise no

@@ -175,6 +175,8 @@ impl Link {
         );
         let (connection, exchanged) = (link.control.clone(), revocations.clone());
         readers.spawn(async move { exchanged.exchange(&connection).await });
+        let mut pings = JoinSet::new();
+        pings.spawn(link.stalls.lock().extra_pings(link.data.clone()));
 
         let age_max = random::jitter(limits.connection_age_max);
         let end = wait_for_end(link, revocations, &mut readers, &mut writers, age_max).await;
@@ -187,6 +189,7 @@ impl Link {
         if let Some(until) = flush_until {
             flush(link, &mut writers, until).await;
         }
+        drop(pings);
         link.close(&reason);
         // Without a connection the writers end at once. The rest of the queues is counted as lost.
         join(&mut writers).await;

@@ -13,7 +13,9 @@ use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 
-use crate::limits::{INITIAL_WINDOW_DATAGRAMS, PATH_AGE_MAX, QUEUE_DELAY_MIN, YIELD_TIME};
+use crate::limits::{
+    ACK_DELAY_MAX, INITIAL_RTT, INITIAL_WINDOW_DATAGRAMS, PATH_AGE_MAX, QUEUE_DELAY_MIN, YIELD_TIME,
+};
 
 /// Gives each connection a [`Window`].
 pub(crate) struct WindowFactory;
@@ -72,6 +74,9 @@ struct Flags {
     awaits_ack: AtomicBool,
     may_pass: AtomicBool,
     must_yield: AtomicBool,
+    /// quinn has asked for the window, and has sent nothing since. Its statistics also ask.
+    is_blocked: AtomicBool,
+    has_extra_ping: AtomicBool,
 }
 
 impl Window {
@@ -88,6 +93,30 @@ impl Window {
 
     pub(crate) fn open_for_a_ping(&self) {
         self.flags.may_pass.store(true, Relaxed);
+    }
+
+    /// True if the window or the pacing holds data back, and with the data all acknowledgements.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.flags.is_blocked.load(Relaxed)
+    }
+
+    /// The time after which an acknowledgement is overdue, even if the peer's timer is late.
+    pub(crate) fn ack_timeout(&self) -> Duration {
+        // After a cut, even the shortest recent round trip can be seconds.
+        self.acks.shortest.min(INITIAL_RTT) + 2 * ACK_DELAY_MAX
+    }
+
+    pub(crate) fn allow_extra_ping(&self) {
+        self.flags.has_extra_ping.store(true, Relaxed);
+    }
+
+    /// True if an extra ping may be sent: nothing was acknowledged after `since`, and the window
+    /// does not yield. A ping carries data past the window, so each acknowledgement and each check
+    /// for a stall allows only one.
+    pub(crate) fn take_extra_ping(&self, since: Instant) -> bool {
+        self.acks.last < since
+            && self.yields_until < since
+            && self.flags.has_extra_ping.swap(false, Relaxed)
     }
 
     /// Shrinks with the next acknowledgement, if only `control` has been held up since that time.
@@ -114,6 +143,7 @@ impl Controller for Window {
     /// limit lets at most one pass. Its statistics ask too, which costs or loses one ping.
     fn window(&self) -> u64 {
         self.flags.awaits_ack.store(true, Relaxed);
+        self.flags.is_blocked.store(true, Relaxed);
         if self.flags.may_pass.swap(false, Relaxed) { u64::MAX } else { self.cubic.window() }
     }
 
@@ -130,10 +160,12 @@ impl Controller for Window {
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
         self.flags.awaits_ack.store(in_flight > 0, Relaxed);
+        self.allow_extra_ping();
         self.cubic.on_end_acks(now, in_flight, idle, largest);
     }
 
     fn on_sent(&mut self, now: Instant, bytes: u64, last_packet_number: u64) {
+        self.flags.is_blocked.store(false, Relaxed);
         self.cubic.on_sent(now, bytes, last_packet_number);
     }
 
@@ -194,6 +226,50 @@ mod tests {
         assert!(must_yield(&data));
         control.flags.awaits_ack.store(false, Relaxed);
         assert!(!must_yield(&data), "the heartbeat has arrived");
+    }
+
+    #[test]
+    fn a_window_is_blocked_until_quinn_sends_what_it_has_asked_for() {
+        let now = Instant::now();
+        let mut window = new_window(now);
+        assert!(!window.is_blocked());
+        window.window();
+        assert!(window.is_blocked());
+        window.on_sent(now, 1_200, 0);
+        assert!(!window.is_blocked());
+    }
+
+    #[test]
+    fn an_acknowledgement_allows_one_extra_ping_after_a_silence() {
+        let began = Instant::now();
+        let [before, acknowledged, after] = [1, 2, 3].map(|step| began + step * YIELD_TIME);
+        let mut window = new_window(began);
+        window.acks.note(began, acknowledged);
+        window.on_end_acks(acknowledged, 1_200, false, Some(0));
+        assert!(!window.take_extra_ping(before), "acknowledgements still arrive");
+        assert!(window.take_extra_ping(after));
+        assert!(!window.take_extra_ping(after), "the first ping has got no answer");
+    }
+
+    #[test]
+    fn a_window_that_yields_has_no_extra_ping() {
+        let began = Instant::now();
+        let mut window = new_window(began);
+        window.allow_extra_ping();
+        window.give_way(began);
+        assert!(!window.take_extra_ping(began + YIELD_TIME / 2));
+        assert!(window.take_extra_ping(began + 2 * YIELD_TIME));
+    }
+
+    #[test]
+    fn a_cut_does_not_stretch_the_ack_timeout() {
+        let began = Instant::now();
+        let mut window = new_window(began);
+        let at_first = window.ack_timeout();
+        window.acks.note(began, began + Duration::from_secs(4));
+        assert_eq!(window.ack_timeout(), at_first);
+        window.acks.note(began, began + INITIAL_RTT / 2);
+        assert!(window.ack_timeout() < at_first);
     }
 
     #[test]
