@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
@@ -141,7 +142,7 @@ pub(super) fn voter_storm(cluster: &Cluster) -> Result<()> {
             sleep(up_to(3 * SECOND));
         }
         cluster.partition(&[]);
-        cluster.await_health(HEALS_WITHIN)
+        await_health_after_flapping(cluster, joiner)
     });
     healed?;
     let mut first_seen = BTreeMap::new();
@@ -150,6 +151,24 @@ pub(super) fn voter_storm(cluster: &Cluster) -> Result<()> {
         ensure!(first == members, "the view {version:?} has both {first:?} and {members:?}");
     }
     ensure!(first_seen.len() > 1, "the members have never changed");
+    Ok(())
+}
+
+/// The voters must heal in the usual time. The last node gets longer only if it is in quarantine.
+fn await_health_after_flapping(cluster: &Cluster, joiner: usize) -> Result<()> {
+    /// The wait after five flaps (rule D6). The earlier waits leave the storm no time for a sixth.
+    const QUARANTINE_MAX: Duration = Duration::from_secs(80);
+    let began = Instant::now();
+    let voters = Vec::from_iter(0..joiner);
+    while let Err(problem) = cluster.check_health(&cluster.running()) {
+        ensure!(began.elapsed() < HEALS_WITHIN, "not healthy after {HEALS_WITHIN:?}: {problem:#}");
+        if cluster.check_health(&voters).is_ok()
+            && cluster.status(joiner)?.health.contains("removed repeatedly")
+        {
+            return cluster.await_health(QUARANTINE_MAX + 10 * SECOND);
+        }
+        sleep(SECOND / 5);
+    }
     Ok(())
 }
 
