@@ -42,6 +42,13 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
         sleep(AFTERMATH);
         for ((kind, _), samples) in limits.iter().zip(&mut samples) {
             let node = node_for(cluster, &client)?;
+            if cluster.mode == Mode::PrimaryBackup && *kind == "/logout" {
+                // A write without a token goes to the first owner. Both reads of the logout then
+                // ask that owner, which is the case that the limit accounts for.
+                client.jar.forget_token();
+                request(cluster, &mut client, node, "/incr", &user)?;
+                sleep(AFTERMATH);
+            }
             let before = cluster.network.datagrams();
             request(cluster, &mut client, node, kind, &user)?;
             sleep(AFTERMATH);
