@@ -43,7 +43,7 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
         for ((kind, _), samples) in limits.iter().zip(&mut samples) {
             let node = node_for(cluster, &client)?;
             if cluster.mode == Mode::PrimaryBackup && *kind == "/logout" {
-                // A write without a token goes to the first owner. Both reads of the logout then
+                // Without a token, `/incr` uses the first owner. Both reads of the logout then
                 // ask that owner, which is the case that the limit accounts for.
                 client.jar.forget_token();
                 request(cluster, &mut client, node, "/incr", &user)?;

@@ -154,7 +154,7 @@ pub(super) fn voter_storm(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The voters must heal in the usual time. The last node gets longer only if it is in quarantine.
+/// The voters must heal in the usual time. The joiner gets longer only if it reports a quarantine.
 fn await_health_after_flapping(cluster: &Cluster, joiner: usize) -> Result<()> {
     /// The wait after five flaps (rule D6). The earlier waits leave the storm no time for a sixth.
     const QUARANTINE_MAX: Duration = Duration::from_secs(80);
