@@ -316,6 +316,15 @@ async fn release_8ea3c3eb<S: Send + Sync>(parts: &mut axum::http::request::Parts
     is_extraction(AuthUser::from_request_parts(parts, state));
 }
 
+async fn release_0982e028(parts: &mut axum::http::request::Parts, name: &replica::UserName) {
+    use axum::extract::FromRequestParts;
+    use replica::AuthUser;
+
+    let _: fn(&replica::Error) -> axum::http::StatusCode = replica::Error::status;
+    let _: Result<Option<AuthUser>, _> = FromRequestParts::from_request_parts(parts, &()).await;
+    let _ = format!("{name}");
+}
+
 /// The documentation hides these, but they were released.
 async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
     methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys

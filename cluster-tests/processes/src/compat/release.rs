@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 7] = [
+const RELEASES: [ReleaseTraits; 8] = [
+    ReleaseTraits {
+        commit: "0982e0289bcd1a843156b836ded0324d1dd9f248",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "8ea3c3ebd1ff50d82f3c49b3b5612e2ff6040043",
         wire_version: 7,
