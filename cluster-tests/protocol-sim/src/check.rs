@@ -414,7 +414,11 @@ impl Simulation {
         // lack it (V8).
         let record = self.oracle.records.get(&key);
         let given_up = record.and_then(|record| record.given_up.get(&own.incarnation));
-        is_needed && given_up.is_none_or(|last| own.hlc > *last)
+        // The peer has handed its copy over, and got the slot back empty when the next owners were
+        // lost (V8). The outbox lists the slot only when the host adopts that view.
+        let is_emptied = self.is_unaware_of_loss(host, key)
+            && record.is_some_and(|record| record.deleted_by.contains(&peer.incarnation));
+        is_needed && !is_emptied && given_up.is_none_or(|last| own.hlc > *last)
     }
 
     /// I-COV for a random sample of sessions.

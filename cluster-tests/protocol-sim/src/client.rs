@@ -93,6 +93,8 @@ pub(crate) struct Request {
     pub(crate) began_us: u64,
     /// Hosts whose copy covered the token when the request began: host, start number, expiry.
     pub(crate) holders: Rc<[(usize, u64, Time)]>,
+    /// True if a crash had taken the last copy of its session when it began, as promise P2 allows.
+    pub(crate) was_lost: bool,
     /// Number of crashes before it began.
     pub(crate) crashes: u64,
     /// Number of copies deleted before it began.
@@ -156,6 +158,7 @@ impl Simulation {
                 level,
                 began_us: self.now_us,
                 holders: Rc::default(),
+                was_lost: false,
                 crashes: self.oracle.crashes,
                 given_up: self.oracle.given_up,
                 decided: self.log.index,
@@ -187,9 +190,11 @@ impl Simulation {
             return;
         };
         let holders = self.holders_of(key, &token.version);
+        let was_lost = self.is_lost_in_crash(key);
         let token = (is_refresh || self.rng.u8(0..50) > 0).then_some(token);
         if let Some(request) = self.requests.get_mut(&id) {
             request.holders = holders.into();
+            request.was_lost = was_lost;
             request.crashes = self.oracle.crashes;
             request.given_up = self.oracle.given_up;
             request.decided = self.log.index;

@@ -66,6 +66,8 @@ pub(crate) struct Record {
     /// Processes that deleted their copy because they no longer own the slot, and the last own
     /// write in it.
     pub(crate) given_up: BTreeMap<Incarnation, HybridTime>,
+    /// The same processes, also those that never wrote to the session.
+    pub(crate) deleted_by: BTreeSet<Incarnation>,
     /// For an acknowledged end: acknowledgements from other hosts, and holders that crashed.
     pub(crate) end_acked: Option<(usize, usize)>,
     /// The stamp that wrote each value.

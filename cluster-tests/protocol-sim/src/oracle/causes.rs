@@ -218,6 +218,11 @@ impl Simulation {
         if (!seen && (is_slow || is_new)) || self.forgets_before_touches_arrive() {
             return Ok(());
         }
+        // A late batch of a crashed host may bring the session back, and another request may use
+        // it, while the answers to this request are on their way.
+        if request.was_lost {
+            return Ok(());
+        }
         let moved =
             request.crashes != self.oracle.crashes || request.given_up != self.oracle.given_up;
         let has_short_window = self.has(FaultKind::ShortReturnWindow);

@@ -2,7 +2,7 @@
 
 use session::{Incarnation, SessionKey};
 
-use super::{AckedWrite, CrashedHolder, LastObserved};
+use super::{AckedWrite, CrashedHolder, LastObserved, Record};
 use crate::Violation;
 use crate::simulation::Simulation;
 use crate::simulation::log::CommittedView;
@@ -27,6 +27,14 @@ impl Simulation {
     /// True if a process that is a member runs on the host.
     pub(crate) fn is_member(&self, host: usize) -> bool {
         self.hosts[host].process.as_ref().is_some_and(|process| !process.removed)
+    }
+
+    /// True if no process has the session, because its holders have crashed before any write had
+    /// to survive that (promise P2). A batch that one of them has sent may still arrive.
+    pub(crate) fn is_lost_in_crash(&self, key: SessionKey) -> bool {
+        let holds = |host: usize| self.has_data(host) && self.oracle.seen[host].contains_key(&key);
+        self.oracle.records.get(&key).is_some_and(Record::may_be_lost)
+            && !(0..self.hosts.len()).any(holds)
     }
 
     fn crash_of_holder(&mut self, host: usize, key: SessionKey) -> Result<(), Violation> {
@@ -146,7 +154,7 @@ impl Simulation {
 
     /// True if the slot was declared lost in an epoch that this host has not adopted (rule V8). The
     /// owners to which it leaves the session are gone, so its own copy is lost as well.
-    fn is_unaware_of_loss(&self, host: usize, key: SessionKey) -> bool {
+    pub(crate) fn is_unaware_of_loss(&self, host: usize, key: SessionKey) -> bool {
         let known = self.adopted(host).map_or(0, |agreed| agreed.view.epoch);
         self.log.newest.view.losses.get(&key.slot()).is_some_and(|at| *at > known)
     }
@@ -164,6 +172,7 @@ impl Simulation {
         let Some(record) = self.oracle.records.get_mut(&key) else { return Ok(()) };
         // The host may get the session again from a peer that has not heard of its end.
         record.ended_at.remove(&incarnation);
+        record.deleted_by.insert(incarnation);
         // From the log, because a dropped tombstone has no version.
         let own = record.log.iter().map(|write| (write.stamp.incarnation, write.stamp.hlc));
         record.given_up.extend(own.filter(|(writer, _)| writer.process() == incarnation));

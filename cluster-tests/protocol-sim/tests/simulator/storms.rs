@@ -20,6 +20,22 @@ fn no_promise_breaks_in_the_first_storms_of_each_kind() {
     }
 }
 
+/// The only holder of a new session crashes. Its last batch arrives at one owner while another
+/// waits for the answer that this owner has no such session.
+#[test]
+fn a_session_that_a_crash_has_taken_may_be_denied_while_a_late_batch_brings_it_back() {
+    let scenario = Scenario { nodes: 3, ..Scenario::of(Views::Fixed) };
+    protocol_sim::run(&scenario, 10_270_346).expect("no violation");
+}
+
+/// A host that is cut off keeps a copy and an old view. Meanwhile its peer hands the slot over, and
+/// gets it back empty, because the next owner is removed.
+#[test]
+fn an_outbox_need_not_list_a_slot_that_was_lost_in_a_later_view() {
+    let scenario = Scenario { nodes: 7, ..Scenario::of(Views::AgreedBackups) };
+    protocol_sim::run(&scenario, 10_280_055).expect("no violation");
+}
+
 #[test]
 #[ignore = "long; `cargo x ci campaigns` runs it"]
 fn no_promise_breaks_in_800_storms_over_three_nodes() {
