@@ -18,6 +18,7 @@ mod members;
 mod memory;
 mod merges;
 mod outages;
+mod own_writes;
 mod pipelines;
 mod replacements;
 mod required_acks;
@@ -62,6 +63,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "minority", run: both_sides::cut },
     Scenario { name: "minority-hangs", run: both_sides::hang },
     Scenario { name: "minority-crash", run: both_sides::crash_during_the_merge },
+    Scenario { name: "own-writes-cut", run: own_writes::across_a_cut },
     Scenario { name: "devices-crash", run: devices::during_a_crash },
     Scenario { name: "devices-cut", run: devices::during_a_cut },
     Scenario { name: "everybody", run: everybody::then_power_loss },
