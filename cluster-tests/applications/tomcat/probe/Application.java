@@ -124,6 +124,10 @@ final class Application extends HttpServlet implements HttpSessionListener, Http
             case "/sorry":
                 response.getWriter().print("sorry");
                 break;
+            case "/sorry-to-user":
+                HttpSession session = request.getSession(false);
+                response.getWriter().print("sorry " + (session == null ? "guest" : session.getAttribute("user")));
+                break;
             case "/sorry-with-session":
                 response.getWriter().print("sorry " + request.getSession().getId());
                 break;

@@ -41,6 +41,7 @@ final class Outages {
         check("an error page with a session gives 503", () -> everyPath(deploy(errorPage("/sorry-with-session"))));
         check("two versions give 503", this::twoVersions);
         check("the application's page for 503 is shown", this::ownErrorPage);
+        check("an error page that looks for the session is shown", this::errorPageForUser);
         check("a failed write gives 503 however the response leaves", this::failedWrites);
         check("a failed write gives 503 with HTTP/2 and AJP", this::otherProtocols);
         check("a failed write fails the parallel request that made it", this::parallelWrite);
@@ -132,6 +133,24 @@ final class Outages {
         HttpResponse<String> response = site.browser().send(A, "run?create&names");
         Probe.expect("503 sorry", response.statusCode() + " " + response.body());
         Probe.expect(0, site.manager(A).getActiveSessions());
+    }
+
+    /** Under Spring Boot, the filters of Spring Security look for the session before each error page. */
+    private void errorPageForUser() throws Exception {
+        Site site = deploy(errorPage("/sorry-to-user"));
+        Browser browser = site.browser();
+        browser.run(A, "create set:user:ada");
+        Probe.expect("404 sorry ada []", describe(browser.send(A, "missing.txt")));
+        relay.mode = Relay.Mode.CLOSE;
+        for (String page : List.of("run?names", "account", "logo.txt", "missing.txt")) {
+            Probe.expect(page + ": 503 sorry guest []", page + ": " + describe(browser.send(A, page)));
+        }
+        relay.mode = Relay.Mode.PASS;
+        Probe.expect("ada", browser.run(A, "get:user"));
+    }
+
+    private static String describe(HttpResponse<String> response) {
+        return response.statusCode() + " " + response.body() + " " + response.headers().allValues("Set-Cookie");
     }
 
     private void failedWrites() throws Exception {

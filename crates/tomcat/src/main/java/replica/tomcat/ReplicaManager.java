@@ -192,10 +192,13 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         return session;
     }
 
-    /** Throws {@link NodeUnavailableException} rather than call a session absent that may exist. */
+    /**
+     * Throws {@link NodeUnavailableException} rather than call a session absent that may exist. The
+     * error page for that failure gets no session, or it would fail too. It cannot create one either.
+     */
     @Override
     public Session findSession(String id) {
-        if (!mayHave(id) || ConnectorLookups.hasFailed()) {
+        if (!mayHave(id) || ConnectorLookups.hasFailed() || RequestScope.isInErrorPageAfterFailure()) {
             return null;
         }
         try {

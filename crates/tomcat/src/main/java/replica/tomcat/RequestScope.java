@@ -1,5 +1,6 @@
 package replica.tomcat;
 
+import jakarta.servlet.DispatcherType;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -112,6 +113,12 @@ final class RequestScope {
         if (scope != null && scope.failure != null) {
             throw scope.failure;
         }
+    }
+
+    static boolean isInErrorPageAfterFailure() {
+        RequestScope scope = CURRENT.get();
+        return scope != null && scope.failure != null
+                && scope.request.getDispatcherType() == DispatcherType.ERROR;
     }
 
     /** Returns null if the node has not failed this request. */
