@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::broadcast::Receiver;
 
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::MESSAGE_EXTRA_BYTES;
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// A published message, or an event of a key.
@@ -18,11 +18,16 @@ pub struct Message {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// Sends a message to every member, including this one, at most once.
+    /// Sends a message to every member, including this one, at most once. One that is too large
+    /// counts as dropped.
     pub fn publish(&self, channel: &[u8], payload: &[u8]) -> Result<()> {
-        if channel.len() + payload.len() > MESSAGE_BYTES_MAX {
-            let why = format!("a message and its channel may have {MESSAGE_BYTES_MAX} bytes");
-            return Err(KeyspaceError::TooLarge(why));
+        let bytes = channel.len() + payload.len();
+        if self.check_bytes(bytes.saturating_sub(MESSAGE_EXTRA_BYTES)).is_err() {
+            self.inner.messages_dropped.fetch_add(1, Ordering::Relaxed);
+            return Err(KeyspaceError::TooLarge(format!(
+                "a message and its channel may have {MESSAGE_EXTRA_BYTES} bytes more than a key; \
+                 publish less, or raise resp.key_bytes_max"
+            )));
         }
         self.send(channel, payload);
         Ok(())

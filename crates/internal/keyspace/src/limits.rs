@@ -71,8 +71,9 @@ pub(crate) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
 /// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
 pub(crate) const EDIT_BYTES_MAX: usize = RECORD_BYTES_MAX;
 
-/// Bytes of a published message with its channel. Spring publishes the attributes of a new session.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+/// A published message with its channel may have this many bytes more than a key. Spring publishes
+/// all fields of a new session, with a few bytes around each. A key takes at most half of a frame.
+pub(crate) const MESSAGE_EXTRA_BYTES: usize = 64 * 1024;
 
 /// Messages that wait until the subscribers take them. Most are names of about 100 bytes.
 pub const MESSAGES_WAITING_MAX: usize = 4_096;

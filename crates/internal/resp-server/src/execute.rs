@@ -252,7 +252,12 @@ async fn run_for_keyspace(
         KeyspaceCommand::Publish(channel, payload) => {
             // A subscriber may read what the script has written before.
             keys.confirm_edits().await?;
-            keys.publish(&channel, &payload)?;
+            if let Err(error) = keys.publish(&channel, &payload) {
+                // After an error, Spring would leave its new session without an expiry.
+                let message = format!("a message, and dropped it: {error}");
+                shared.metrics.count_refusal("message", &message);
+                return Ok(Reply::Integer(0));
+            }
             Reply::count(shared.subscribers.count(&channel))
         }
     })

@@ -97,7 +97,7 @@ impl Metrics {
         self.count_refusal(reason.label(), &message);
     }
 
-    fn count_refusal(&self, kind: &str, message: &str) {
+    pub(crate) fn count_refusal(&self, kind: &str, message: &str) {
         self.refused.fetch_add(1, Ordering::Relaxed);
         self.replica.count_resp_refusal(kind, message);
     }

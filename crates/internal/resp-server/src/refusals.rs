@@ -5,7 +5,7 @@ use replica::keyspace::PortRisk;
 use resp::CommandError;
 
 use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX, SUBSCRIPTIONS_MAX};
-use crate::scripts::ScriptError;
+use crate::scripts::{ScriptError, lacking_global};
 
 /// Why the port does not run a command. `Display` gives the reply. Clients match its beginning.
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +138,12 @@ impl Refusal {
 
     /// Its kind and its message for the log and the status, unless it is not to be reported.
     pub(crate) fn report(&self) -> Option<(String, String)> {
+        if let Self::Script(ScriptError::Failed(message)) = self
+            && let Some(name) = lacking_global(message)
+        {
+            let message = format!("a script that needs {name}, which the port lacks: {USE_REDIS}");
+            return Some((name.to_owned(), message));
+        }
         let reply = if let Self::Upstream(effect, _) = self {
             // The reason may quote Redis, and Redis may quote an argument.
             format!("{} the Redis of the move does not answer", effect.code())
@@ -200,7 +206,10 @@ const fn advice_for_command(error: &CommandError) -> Advice {
         | CommandError::ExpireTime(_)
         | CommandError::KeyCount
         | CommandError::Cursor => CORRECT_THE_CALL,
-        CommandError::Syntax => Remedy("check the options; the port has those of Redis 7.0"),
+        CommandError::Syntax => Remedy(
+            "check that the store supports this client library, and uses no option that Redis 7.0 \
+             lacks",
+        ),
         CommandError::Unsupported(_) | CommandError::ScriptTooLong => Remedy(USE_REDIS),
         CommandError::Database => Remedy("choose a database from 0 to 15"),
         CommandError::ProtocolVersion => Remedy("set the client to RESP2 or RESP3"),

@@ -183,7 +183,9 @@ async fn values_beyond_the_limits_are_refused_and_change_nothing() {
     }
     assert_eq!(keys.get(key("a")).await, Ok(Some(vec![1; 250_000])));
     assert!(is_too_large(set(&keys, &"n".repeat(1_025), b"").await.err()));
-    assert!(is_too_large(keys.publish(b"", &[0; 65_537]).err()));
+    let largest = vec![0; (1_280 + 64) << 10];
+    assert_eq!(keys.publish(b"", &largest), Ok(()));
+    assert!(is_too_large(keys.publish(b"c", &largest).err()));
     let texts: Vec<String> = (0..8_001).map(|number| number.to_string()).collect();
     let many: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
     let pairs: Vec<(&[u8], &[u8])> = many.iter().map(|field| (*field, *field)).collect();

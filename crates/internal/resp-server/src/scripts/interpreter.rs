@@ -10,7 +10,7 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Va
 use resp::{Reply, Script, script_digest};
 
 use super::workers::{Port, Task};
-use super::{Limit, ScriptError, patterns, values};
+use super::{Limit, ScriptError, json, patterns, values};
 use crate::limits::{
     IDLE_LUA_BYTES_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
 };
@@ -47,7 +47,7 @@ struct State {
 }
 
 /// What the running script has used.
-struct Meter {
+pub(super) struct Meter {
     instructions: Cell<u32>,
     /// When the script would have begun if it had never waited for a reply.
     began: Cell<Instant>,
@@ -97,12 +97,14 @@ impl State {
         let check_pattern = pattern_function(&lua, meter.clone())?;
         let random = Rc::new(RefCell::new(fastrand::Rng::with_seed(0)));
         let next_random = random_function(&lua, random.clone())?;
+        let json = json::library(&lua, meter)?;
         let sandbox = lua.load(SANDBOX).set_name("=sandbox");
-        let run_in_sandbox = sandbox.call((send_command, check_pattern, sha1hex, next_random))?;
+        let run_in_sandbox =
+            sandbox.call((send_command, check_pattern, sha1hex, next_random, json))?;
         lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
         let meter = meter.clone();
         let triggers = HookTriggers::ON_CALLS.every_nth_instruction(INSTRUCTIONS_PER_CHECK);
-        lua.set_global_hook(triggers, move |_, debug| meter.check(debug.event()))?;
+        lua.set_global_hook(triggers, move |_, debug| meter.handle_hook(debug.event()))?;
         Ok(Self { lua, run_in_sandbox, compiled: BTreeMap::new(), random })
     }
 
@@ -158,12 +160,17 @@ impl Meter {
         self.reached.set(None);
     }
 
-    fn check(&self, event: DebugEvent) -> mlua::Result<VmState> {
-        if let Some(limit) = self.reached.get() {
-            return Err(self.stop(limit));
-        }
+    fn handle_hook(&self, event: DebugEvent) -> mlua::Result<VmState> {
         if event == DebugEvent::Count {
             self.instructions.set(self.instructions.get() + INSTRUCTIONS_PER_CHECK);
+        }
+        self.check()?;
+        Ok(VmState::Continue)
+    }
+
+    pub(super) fn check(&self) -> mlua::Result<()> {
+        if let Some(limit) = self.reached.get() {
+            return Err(self.stop(limit));
         }
         if self.instructions.get() > SCRIPT_INSTRUCTIONS_MAX {
             return Err(self.stop(Limit::Instructions));
@@ -171,11 +178,11 @@ impl Meter {
         if self.began.get().elapsed() > SCRIPT_COMPUTE_TIME_MAX {
             return Err(self.stop(Limit::Time));
         }
-        Ok(VmState::Continue)
+        Ok(())
     }
 
     /// The error with which the script unwinds.
-    fn stop(&self, limit: Limit) -> mlua::Error {
+    pub(super) fn stop(&self, limit: Limit) -> mlua::Error {
         self.reached.set(Some(limit));
         mlua::Error::runtime(limit)
     }

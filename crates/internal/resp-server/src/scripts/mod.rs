@@ -7,6 +7,7 @@
 //! workers      the threads on which Lua runs, so that it delays no other client
 //! interpreter  one Lua state with its limits; sandbox.lua says what a script can reach
 //! values       converts between values of Lua and replies
+//! json         the library `cjson`
 //! patterns     bounds the time of Lua's pattern matching
 //! needs        what a script needs and the port lacks, by its source; for a move in
 //! known        three scripts that are better off without Lua
@@ -15,6 +16,7 @@
 
 mod commands;
 mod interpreter;
+mod json;
 mod known;
 mod needs;
 mod patterns;
@@ -35,7 +37,7 @@ use tokio::time::Instant;
 
 use self::commands::Commands;
 pub(crate) use self::known::runs_without_lua;
-pub(crate) use self::needs::Needs;
+pub(crate) use self::needs::{Needs, lacking_global};
 use self::texts::Texts;
 use self::workers::{Output, Task, Worker, Workers};
 use crate::execute::Outcome;

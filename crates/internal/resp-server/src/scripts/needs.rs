@@ -12,22 +12,22 @@ use super::{ScriptError, commands};
 use crate::refusals::redis_command;
 use crate::server::Shared;
 
-/// What Redis or Valkey gives to scripts besides the library `redis` and the core of Lua. Scripts also
+/// What Redis or Valkey gives to scripts besides `redis`, `cjson` and the core of Lua. Scripts also
 /// mention names that no server has, as in `table.unpack or unpack`.
-const EXTRAS_OF_REDIS: &str = "_G bit cjson cmsgpack collectgarbage coroutine gcinfo getfenv load \
+const EXTRAS_OF_REDIS: &str = "_G bit cmsgpack collectgarbage coroutine gcinfo getfenv load \
     loadstring newproxy os server setfenv string.dump string.gfind struct";
 
 /// Most names that are looked up in the sandbox, and most needs of one script. A few are enough to
 /// tell why a script fails.
 const NEEDS_MAX: usize = 32;
 
-/// Longer than each name in the library `redis`.
+/// Longer than each name in the libraries `redis` and `cjson`.
 const FIELD_BYTES_MAX: usize = 32;
 
 /// What one script needs and the port lacks.
 #[derive(Clone, Default)]
 pub(crate) struct Needs {
-    /// Such as `cjson` or `LPUSH`. Each is printable, and has no comma.
+    /// Such as `cmsgpack` or `LPUSH`. Each is printable, and has no comma.
     pub(crate) lacking: BTreeSet<String>,
     /// The script computes the name of a command, which may come from its arguments.
     computes_commands: bool,
@@ -102,6 +102,13 @@ impl Needs {
     }
 }
 
+/// The global of Redis that a script has missed, by the message with which it has failed.
+pub(crate) fn lacking_global(message: &str) -> Option<&'static str> {
+    let (_, quoted) = message.split_once("nonexistent global variable '")?;
+    let (name, _) = quoted.split_once('\'')?;
+    EXTRAS_OF_REDIS.split_whitespace().find(|extra| *extra == name)
+}
+
 /// The globals and fields in a script that come from Redis, as Lua spells them.
 fn names_of_redis(mentions: &Mentions<'_>) -> BTreeSet<String> {
     let is_extra = |name: &str| EXTRAS_OF_REDIS.split_whitespace().any(|extra| extra == name);
@@ -114,7 +121,7 @@ fn names_of_redis(mentions: &Mentions<'_>) -> BTreeSet<String> {
             && field.len() <= FIELD_BYTES_MAX
         {
             let name = format!("{global}.{}", String::from_utf8_lossy(field));
-            if global == "redis" || is_extra(&name) {
+            if global == "redis" || global == "cjson" || is_extra(&name) {
                 names.insert(name);
             }
         }

@@ -3,7 +3,7 @@
 -- A script sees only the names in `visible`, and its own copy of each library. So it reaches no file,
 -- process or network, loads no code, and leaves nothing behind for the next script.
 
-local send_command, check_pattern, sha1hex, next_random = ...
+local send_command, check_pattern, sha1hex, next_random, json = ...
 
 -- The limits of a script are checked between instructions and calls. The functions below could run
 -- for minutes within one call, so they get limits of their own.
@@ -162,6 +162,21 @@ function redis.replicate_commands()
   return true
 end
 
+local cjson = { null = json.null }
+
+for _, name in ipairs({ "decode", "encode" }) do
+  cjson[name] = function(...)
+    if select("#", ...) ~= 1 then
+      error("cjson." .. name .. ": expected 1 argument", 2)
+    end
+    local result, message = json[name](...)
+    if result == nil then
+      error("cjson." .. name .. ": " .. message, 2)
+    end
+    return result
+  end
+end
+
 -- As in Redis, `pcall` gives the error of a command as a string.
 local function with_error_as_string(has_returned, ...)
   local raised = ...
@@ -173,6 +188,7 @@ end
 
 local visible = {
   assert = assert,
+  cjson = cjson,
   error = error,
   getmetatable = getmetatable,
   ipairs = ipairs,

@@ -85,6 +85,25 @@ fn a_client_that_never_reads_is_disconnected() {
 }
 
 #[test]
+fn a_message_beyond_the_limit_is_dropped_counted_and_logged_once() {
+    let node = Node::alone(&[("REPLICA__RESP__KEY_BYTES_MAX", "16KiB")]);
+    let [mut subscriber, mut publisher] = [(); 2].map(|()| node.client());
+    expect(&mut subscriber, &[("SUBSCRIBE c", "[subscribe c 1]")]);
+    let largest = "x".repeat(((16 + 64) << 10) - "c".len());
+    let too_large = format!("PUBLISH c {largest}x");
+    expect(
+        &mut publisher,
+        &[(&too_large, "0"), (&too_large, "0"), (&format!("PUBLISH c {largest}"), "1")],
+    );
+    assert!(subscriber.read().unwrap().to_string() == format!("[message c {largest}]"));
+    assert_eq!(node.metric("replica_resp_messages_dropped_total"), 2);
+    // The log keeps its order.
+    expect(&mut publisher, &[("SELECT 16", "-ERR")]);
+    node.process.wait_for_error("choose a database").unwrap();
+    assert_eq!(node.process.errors().matches("a message, and dropped it").count(), 1);
+}
+
+#[test]
 fn a_subscriber_that_does_not_read_is_disconnected() {
     let node = Node::alone(&[]);
     let [mut subscriber, mut publisher] = [(); 2].map(|()| node.client());

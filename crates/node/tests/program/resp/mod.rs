@@ -7,6 +7,7 @@ mod commands;
 mod differential;
 #[cfg(target_os = "linux")]
 mod fairness;
+mod json;
 mod lifecycle;
 mod limiters;
 mod limits;

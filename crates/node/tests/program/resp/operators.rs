@@ -198,7 +198,6 @@ fn each_kind_of_refusal_is_logged_once_and_shows_in_the_status() {
     assert_eq!(json(&commands[0], "status", "")["resp_refusals"], json!([]));
 
     expect(&mut client, &[("SET secret 1", "OK")]);
-    let large = |bytes: usize| format!("PUBLISH secret {}", "x".repeat(bytes));
     let refusals = [
         (["LPUSH secret 1", "lpush a b"], "(lpush): it serves sessions"),
         (["secret1", "secret2"], "(other)"),
@@ -209,12 +208,13 @@ fn each_kind_of_refusal_is_logged_once_and_shows_in_the_status() {
         (["HGET secret a", "SCARD secret"], "give each store a prefix"),
         (["SELECT 16", "SELECT 99"], "choose a database from 0 to 15"),
         (["AUTH secret", "AUTH secret"], "remove the password from the client"),
-        ([&large(70_000), &large(80_000)], "a message and its channel may have"),
+        (["EVAL struct.secret() 0", "EVAL struct() 0"], "a script that needs struct,"),
+        (["EVAL cmsgpack.secret() 0", "EVAL cmsgpack() 0"], "a script that needs cmsgpack,"),
     ];
     for line in refusals.iter().flat_map(|(lines, _)| lines) {
         assert!(client.run(line).unwrap().is_error(""));
     }
-    nodes[0].process.wait_for_error("a message and its channel").unwrap();
+    nodes[0].process.wait_for_error("needs cmsgpack").unwrap();
     let log = nodes[0].process.errors();
     let status = text(&commands[0], "status", "");
     for (_, words) in &refusals {

@@ -76,6 +76,18 @@ fn memory_and_recursion_have_limits() {
 }
 
 #[test]
+fn json_has_the_memory_of_its_script_even_if_that_catches_errors() {
+    const MEMORY: &str = "bytes of memory";
+    assert_refused(&[
+        ("pcall(cjson.decode, '[' .. ('{\"a\":0},'):rep(1e5) .. '0]')", MEMORY),
+        (
+            "local t = {('x'):rep(1e5)} for _ = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
+            MEMORY,
+        ),
+    ]);
+}
+
+#[test]
 fn no_single_call_of_the_library_runs_for_long() {
     const PATTERN: &str = "a pattern could take too long";
     const RANGE: &str = "out of range";
@@ -95,10 +107,21 @@ fn no_single_call_of_the_library_runs_for_long() {
 #[test]
 #[ignore = "computes for 2 s; `cargo x ci test` runs it"]
 fn few_instructions_on_large_strings_are_stopped_by_their_time() {
-    assert_refused(&[(
-        "local s = ('1'):rep(2e6) while true do tonumber(s) end",
-        "may compute for 2s",
-    )]);
+    // One call of `cjson.encode` walks again and again through the empty places of a table.
+    const JSON: &str =
+        "local t = {} for i = 1, 1e5 do t[i] = 0 end for i = 2, 1e5 do t[i] = nil end
+        for _ = 1, 60 do t = {t, t} end pcall(cjson.encode, t)";
+    let node = Node::alone(&[]);
+    let mut clients = [(); 2].map(|()| node.client());
+    clients[0]
+        .send(["EVAL", "local s = ('1'):rep(2e6) while true do tonumber(s) end", "0"])
+        .unwrap();
+    clients[1].send(["EVAL", JSON, "0"]).unwrap();
+    for client in &mut clients {
+        let reply = client.read().unwrap();
+        assert!(reply.is_error("ERR the script was stopped: it may compute for 2s"), "{reply}");
+        assert_eq!(eval(client, "return #('x'):rep(2e6)", "0"), Reply::Integer(2_000_000));
+    }
 }
 
 /// The node has one thread for its clients.

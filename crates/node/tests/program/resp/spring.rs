@@ -1,5 +1,5 @@
-//! The commands of Spring Session 4.1, in the order of its two repositories for Redis. Values are
-//! text here; Spring serializes them.
+//! The commands of Spring Session under Spring Boot 4.2, in the order of its repositories for Redis.
+//! Most values are text here; Spring serializes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -32,7 +32,13 @@ impl Instance {
     fn connect(node: &Node) -> Self {
         let mut instance = Self(node.client());
         instance.run("HELLO 3");
-        instance.run("CLIENT SETINFO lib-name Lettuce");
+        instance.run("CLIENT SETINFO lib-name Lettuce(spring-data-redis_v4.2.0)");
+        instance.run("CLIENT SETINFO lib-ver 7.8.0.RELEASE/4d12c0c");
+        // Lettuce goes on after this error.
+        let notifications = "CLIENT MAINT_NOTIFICATIONS on moving-endpoint-type internal-ip";
+        expect(&mut instance.0, &[(notifications, "-ERR")]);
+        // The health check of Boot.
+        assert!(instance.run("INFO server").to_string().contains("redis_version:"));
         instance
     }
 
@@ -51,6 +57,10 @@ impl Instance {
         let pairs: String =
             changes.iter().map(|(field, value)| format!(" {field} {value}")).collect();
         self.run(&format!("HMSET {} lastAccessedTime {}{pairs}", key(id), now_ms()));
+    }
+
+    fn ttl(&mut self, name: &str) -> i64 {
+        self.run(&format!("TTL {name}")).to_string().parse().unwrap()
     }
 
     // --- RedisSessionRepository ---
@@ -240,6 +250,97 @@ pub fn replay_sorted_expirations(nodes: &[Node]) {
     assert_eq!(b.run(&format!("ZREM {expirations} tv")), Reply::Integer(1));
     assert_eq!(a.run(&expired).to_string(), "[tab]");
     assert_eq!(c.run(&format!("SCARD {index}")), Reply::Integer(2));
+}
+
+/// Jedis speaks RESP2, and a subscriber of its indexed repository has run other commands before.
+pub fn replay_jedis(node: &Node) {
+    let mut client = node.client();
+    assert!(matches!(client.run("HELLO 2").unwrap(), Reply::Array(_)));
+    expect(
+        &mut client,
+        &[
+            ("CLIENT SETINFO LIB-NAME jedis(spring-data-redis_v4.2.0)", "OK"),
+            ("CLIENT SETINFO LIB-VER 8.0.2", "OK"),
+            ("CONFIG GET notify-keyspace-events", "[notify-keyspace-events gxE]"),
+        ],
+    );
+    assert!(client.run("INFO").unwrap().to_string().contains("redis_version:"));
+    let pattern = "spring:session:event:0:created:*";
+    expect(
+        &mut client,
+        &[(&format!("PSUBSCRIBE {pattern}"), &format!("[psubscribe {pattern} 1]"))],
+    );
+}
+
+/// For a session without a timeout, three repositories send an expiry in the past or `PERSIST`.
+pub fn replay_without_timeout(nodes: &[Node]) {
+    let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    a.write("plain", &[(IDLE, "-1")]);
+    let expiry = format!("PEXPIREAT {} {}", key("plain"), now_ms() - 1_000);
+    assert_eq!(a.run(&expiry), Reply::Integer(1));
+    assert!(!a.is_valid("plain") && !b.is_valid("plain"));
+
+    let (hash, shadow) = (key("indexed"), format!("{SHADOW}indexed"));
+    b.write("indexed", &[(IDLE, "-1")]);
+    expect(
+        &mut b.0,
+        &[
+            (&format!("APPEND {shadow} "), "0"),
+            (&format!("PERSIST {shadow}"), "0"),
+            (&format!("PERSIST {hash}"), "0"),
+            (&format!("APPEND {shadow} "), "0"),
+            (&format!("PEXPIRE {shadow} -1000"), "1"),
+            (&format!("PEXPIRE {hash} 299000"), "1"),
+        ],
+    );
+    assert!(c.ttl(&shadow) == -2 && (1..=299).contains(&c.ttl(&hash)));
+
+    c.save("reactive", &[(IDLE, "1800")]);
+    a.write("reactive", &[(IDLE, "-1")]);
+    assert_eq!(a.run(&format!("PERSIST {}", key("reactive"))), Reply::Integer(1));
+    assert_eq!(b.ttl(&key("reactive")), -1);
+}
+
+/// WebFlux deletes no session at a logout. It changes the id, removes the user, and changes it again.
+pub fn replay_reactive_logout(nodes: &[Node]) {
+    let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
+    a.save("flux1", &[(USER, "ada"), (CART, "book")]);
+    for (old, new, field) in
+        [("flux1", "flux2", USER), ("flux2", "flux3", "sessionAttr:CSRF_TOKEN")]
+    {
+        assert!(b.is_valid(old));
+        b.run(&format!("RENAME {} {}", key(old), key(new)));
+        b.run(&format!("HSET {} {field} ", key(new)));
+        assert_eq!(b.run(&format!("EXPIRE {} 1800", key(new))), Reply::Integer(1));
+    }
+    assert!(c.load("flux1").is_empty() && c.load("flux2").is_empty());
+    let session = c.load("flux3");
+    assert_eq!((session[USER].as_str(), session[CART].as_str()), ("", "book"));
+}
+
+/// The indexed repository publishes a new session, before it sets the expiry. Its values and members
+/// are serialized objects, in which any byte can occur.
+pub fn replay_largest_new_session(nodes: &[Node]) {
+    let [mut a, mut b] = [0, 1].map(|index| Instance::connect(&nodes[index]));
+    let channel = "spring:session:event:0:created:upload";
+    b.run(&format!("SUBSCRIBE {channel}"));
+    let bytes: Vec<u8> = (0..=u8::MAX).collect();
+    // Nearly the default of `resp.key_bytes_max`.
+    let cart = bytes.repeat(4 * 1_279);
+    let hash = key("upload");
+    assert_eq!(a.0.call([b"HMSET", hash.as_bytes(), CART.as_bytes(), &cart]).unwrap(), Reply::ok());
+    let attributes = bytes.repeat(4 * 1_281);
+    let published = a.0.call([b"PUBLISH", channel.as_bytes(), &attributes]).unwrap();
+    assert!(matches!(published, Reply::Integer(_)), "{published}");
+    assert_eq!(a.run(&format!("PEXPIRE {hash} 2100000")), Reply::Integer(1));
+    let index = format!("{INDEX}uploader");
+    assert_eq!(a.0.call([b"SADD", index.as_bytes(), &bytes]).unwrap(), Reply::Integer(1));
+
+    let message = vec![Reply::bulk("message"), Reply::bulk(channel), Reply::bulk(attributes)];
+    assert!(b.0.read().unwrap() == Reply::Push(message));
+    let session = Reply::Map(vec![(Reply::bulk(CART), Reply::bulk(cart))]);
+    assert!(b.run(&format!("HGETALL {hash}")) == session);
+    assert_eq!(b.run(&format!("SMEMBERS {index}")), Reply::Set(vec![Reply::bulk(bytes)]));
 }
 
 /// A large session with many names, and a user with many sessions.

@@ -52,6 +52,34 @@ fn replay_connect_redis(nodes: &[Node]) {
     assert_eq!(scan(&mut a, "MATCH sess:* COUNT 100"), BTreeSet::new());
 }
 
+/// With `@fastify/session` 11.2, a request saves its session only if the stored one has the generation
+/// that the request has read.
+fn replay_fastify(nodes: &[Node]) {
+    const SAVE: &str = "local text = redis.call('GET', KEYS[1])
+        local metadata = text and cjson.decode(text).__fastifySessionMetadata
+        if not metadata or metadata.generation ~= ARGV[1] then return 0 end
+        redis.call('SET', KEYS[1], ARGV[2], 'EX', 86400)
+        return 1";
+    let [mut a, mut b, mut c] = clients(nodes);
+    let session = |user: &str| {
+        let cookie =
+            r#""cookie":{"expires":null,"originalMaxAge":86400000,"secure":true,"path":"/"}"#;
+        format!(
+            r#"{{{cookie},"user":"{user}","__fastifySessionMetadata":{{"generation":"first"}}}}"#
+        )
+    };
+    let save = |client: &mut RespClient, generation: &str, user: &str| {
+        client.call(["EVAL", SAVE, "1", "sess:fastify", generation, &session(user)]).unwrap()
+    };
+    expect(&mut a, &[(&format!("SET sess:fastify {} EX 86400", session("")), "OK")]);
+    assert_eq!(save(&mut b, "first", "zoë"), Reply::Integer(1));
+    assert_eq!(save(&mut c, "other", "eve"), Reply::Integer(0));
+    expect(&mut a, &[("GET sess:fastify", &session("zoë")), ("DEL sess:fastify", "1")]);
+    // A slow request cannot undo the logout.
+    assert_eq!(save(&mut b, "first", "zoë"), Reply::Integer(0));
+    expect(&mut c, &[("GET sess:fastify", "nil")]);
+}
+
 /// A hash for each session, a set for each user, and an operator with `redis-cli`.
 fn replay_hand_written_store(nodes: &[Node]) {
     let [mut a, mut b, mut c] = clients(nodes);
@@ -89,11 +117,16 @@ fn replay_hand_written_store(nodes: &[Node]) {
 fn replay_all(mode: &str, variables: &[(&str, &str)]) {
     let nodes = start_all(&mut cluster_commands(3, mode, variables));
     let mut listeners: Vec<RespClient> = nodes.iter().map(spring::listen).collect();
+    spring::replay_jedis(&nodes[0]);
     replay_connect_redis(&nodes);
+    replay_fastify(&nodes);
     replay_hand_written_store(&nodes);
     spring::replay_plain(&nodes);
     spring::replay_indexed(&nodes, &mut listeners);
     spring::replay_sorted_expirations(&nodes);
+    spring::replay_without_timeout(&nodes);
+    spring::replay_reactive_logout(&nodes);
+    spring::replay_largest_new_session(&nodes);
     spring::replay_large(&nodes);
 }
 

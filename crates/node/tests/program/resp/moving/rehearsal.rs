@@ -10,7 +10,7 @@ use crate::resp::support::{MODES, Node, cluster_commands, eval, expect, load, st
 const PUSH: &str = "return redis.call('LPUSH', KEYS[1], 1)";
 
 /// Scripts that Redis runs, each with what the plan names if the port cannot run it.
-const SCRIPTS: [(&str, &str); 17] = [
+const SCRIPTS: [(&str, &str); 19] = [
     ("return redis.call('lindex', KEYS[1], 0)", "LINDEX"),
     ("return redis.call('ZREMRANGEBYRANK', KEYS[1], 0, 1)", "ZREMRANGEBYRANK"),
     ("return redis.pcall('ZADD', KEYS[1], 'INCR', 1, 'a')", "ZADD with INCR"),
@@ -18,12 +18,14 @@ const SCRIPTS: [(&str, &str); 17] = [
     ("local run = redis.call return run('HSETNX', KEYS[1], 'a', 1)", "HSETNX"),
     ("local name = #KEYS > 0 and 'LLEN' or 'GET' return redis.call(name, KEYS[1])", "LLEN"),
     ("return redis.call(ARGV[1], KEYS[1])", "RPOP"),
-    ("return cjson.encode({})", "cjson"),
+    ("return cmsgpack.pack({})", "cmsgpack"),
+    ("return cjson.new().encode({})", "cjson.new"),
+    ("return cjson.encode(cjson.decode('[1]')[2] or cjson.null)", ""),
     ("local bit = bit return bit.band(1, 3)", "bit"),
     ("redis.setresp(2) return 1", "redis.setresp"),
     ("#!lua\nreturn 1", "a first line with #!"),
-    ("return redis.call('HGET', KEYS[1], 'role') -- cjson, redis.call('LPUSH')", ""),
-    ("local struct = {bit = 'cjson'} return struct.bit", ""),
+    ("return redis.call('HGET', KEYS[1], 'role') -- cmsgpack, redis.call('LPUSH')", ""),
+    ("local struct = {bit = 'cmsgpack'} return struct.bit", ""),
     ("return (table.unpack or unpack)({redis.sha1hex(''), redis.call('TIME')})", ""),
     ("redis.replicate_commands() return redis.call('SET', KEYS[1], 'sort', 'PX', 9000)", ""),
     ("if #KEYS == 0 then return misspelled end return redis.status_reply('OK')", ""),
