@@ -57,7 +57,7 @@ impl Application {
         Instances::start(stores, |http, store| {
             let mut command = self.command(http);
             for (number, block) in blocks.iter().enumerate() {
-                let block = block.replace("6379", &store.port().to_string());
+                let block = with_require(block).replace("6379", &store.port().to_string());
                 let block = block.replace("127.0.0.1", &store.ip().to_string());
                 command.env(format!("SETUP_{number}"), block);
             }
@@ -124,6 +124,14 @@ impl Application {
             Self::TowerSessions | Self::ActixSession => with(&rust, &[&self.name()]),
         }
     }
+}
+
+/// Node.js looks for a module in `NODE_PATH` only if the program requires it.
+pub(crate) fn with_require(block: &str) -> String {
+    block.replace(
+        r#"import { createClient } from "redis";"#,
+        r#"const { createClient } = require("redis");"#,
+    )
 }
 
 impl Instances {

@@ -11,7 +11,10 @@ import org.apache.catalina.Valve;
 import org.apache.catalina.authenticator.SingleSignOn;
 import org.apache.catalina.valves.rewrite.RewriteValve;
 
-/** The same requests for DeltaManager and for our manager. docs/use/tomcat.md lists the differences. */
+/**
+ * The same requests for DeltaManager and for our manager. docs/reference/tomcat-manager.md lists the
+ * differences.
+ */
 final class Comparisons {
     interface Story {
         Object tell(Pair pair) throws Exception;

@@ -13,7 +13,7 @@ use clap::ValueEnum as _;
 
 use super::load_test::start_founders;
 use super::{ScenarioReport, ScenarioRun};
-use crate::applications::{Application, Instances, NODE_MODULES};
+use crate::applications::{Application, Instances, NODE_MODULES, with_require};
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Credentials, Nodes as _, Setup};
 use crate::ports::free_tcp_ports;
@@ -65,7 +65,7 @@ fn check_documented_client(port: SocketAddr) -> Result<()> {
 
     let block = PAGE.split("```").find_map(|block| block.strip_prefix("js\n"));
     let lines = block.context("the page has no JavaScript")?;
-    let script = lines.replace("127.0.0.1:6379", &port.to_string()) + USE;
+    let script = with_require(lines).replace("127.0.0.1:6379", &port.to_string()) + USE;
     let mut node = Command::new("node");
     let answer = process::run(node.args(["-e", &script]).env("NODE_PATH", NODE_MODULES))?;
     ensure!(answer.trim() == "PONG", "the client of the manual gets {answer:?}");
