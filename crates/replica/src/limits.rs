@@ -57,8 +57,8 @@ pub(crate) const SIGN_IN_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// that were lost. A thief can use a stolen one for as long.
 pub(crate) const REFRESH_GRACE: Duration = Duration::from_secs(30);
 
-/// Attempts to exchange a refresh token while other requests do the same. The second one normally
-/// finds the successor.
+/// Attempts to exchange a refresh token or to start its session, while other requests do the same or
+/// owners crash. The second one normally succeeds.
 pub(crate) const REFRESH_TRIES_MAX: usize = 8;
 
 /// Lost sessions that one process reports; 16 bytes each. Later ones are only counted.

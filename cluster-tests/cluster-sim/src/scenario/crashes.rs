@@ -73,6 +73,30 @@ pub(super) fn writes_after_a_crash(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Users who bring only the cookie of "stay signed in" wait for their page, and stay signed in.
+pub(super) fn returning_users(cluster: &Cluster) -> Result<()> {
+    /// By then, a refresh token whose successor the browser has missed counts as stolen.
+    const AFTER_GRACE: Duration = Duration::from_secs(31);
+    cluster.form(3)?;
+    let mut users = new_browsers(0..USERS / 4);
+    expect(cluster, &mut users, "/remember", (200, "ok"))?;
+    for end in [End::Sigkill, End::PowerLoss] {
+        cluster.await_health(HEALS_WITHIN)?;
+        let node = cluster.any_running();
+        cluster.end(&[node], end)?;
+        sleep(SECOND / 10);
+        for _ in 0..2 {
+            for user in &mut users {
+                user.jar.close_browser();
+            }
+            expect(cluster, &mut users, "/count", (200, "0"))?;
+            sleep(AFTER_GRACE);
+        }
+        cluster.start(node)?;
+    }
+    Ok(())
+}
+
 /// The cluster must recover without a leader.
 pub(super) fn two_voters(cluster: &Cluster) -> Result<()> {
     two_of_five(cluster, 2)

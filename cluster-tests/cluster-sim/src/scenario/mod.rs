@@ -65,6 +65,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "minority-crash", run: both_sides::crash_during_the_merge },
     Scenario { name: "own-writes-cut", run: own_writes::across_a_cut },
     Scenario { name: "devices-crash", run: devices::during_a_crash },
+    Scenario { name: "devices-return", run: crashes::returning_users },
     Scenario { name: "devices-cut", run: devices::during_a_cut },
     Scenario { name: "everybody", run: everybody::then_power_loss },
     Scenario { name: "everybody-in-flight", run: everybody::in_flight },

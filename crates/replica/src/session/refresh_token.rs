@@ -17,7 +17,7 @@ use session::{
 
 use crate::cluster::driver::{Creation, END_ORIGIN, millis};
 use crate::error::{CommitError, Error, RefreshError, Result};
-use crate::limits::{REFRESH_GRACE, REFRESH_TRIES_MAX};
+use crate::limits::{COMMIT_TIMEOUT, REFRESH_GRACE, REFRESH_TRIES_MAX};
 use crate::session::failure::Failure;
 use crate::session::key::{Codec as _, Json};
 use crate::session::new_id::random;
@@ -300,6 +300,11 @@ impl Repository {
                         Err(Failure {
                             error: CommitError::Refused(EditError::Changed(_)), ..
                         }) => continue,
+                        Err(Failure { error: CommitError::Unknown, .. })
+                            if self.may_repeat(arrived) =>
+                        {
+                            continue;
+                        }
                         Err(Failure { error: CommitError::Gone(_), .. }) => {
                             return Err(RefreshError::Ended.into());
                         }
@@ -336,6 +341,12 @@ impl Repository {
             return Ok(Exchanged { refreshed, id, lifetime, earlier, header });
         }
         Err(Failure::unavailable(Some(UnavailableReason::Overloaded)).into())
+    }
+
+    /// True if a request that `arrived` at this time may repeat a commit whose outcome is unknown.
+    // Rule refresh-outlasts-owner (F5).
+    pub(super) fn may_repeat(&self, arrived: Time) -> bool {
+        self.now().since(arrived) < millis(COMMIT_TIMEOUT)
     }
 
     /// Stores the successor, unless another request has done so since `data` was read.

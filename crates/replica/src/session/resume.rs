@@ -6,6 +6,7 @@ use protocol::UnavailableReason;
 use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
+use crate::limits::REFRESH_TRIES_MAX;
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::found::Presence;
@@ -38,7 +39,7 @@ impl Session {
             }
             return;
         }
-        let Err(Failure { error, cause }) = self.resume(&token).await else { return };
+        let Err(Failure { error, cause }) = self.resume_despite_crash(&token).await else { return };
         let is_refused = matches!(error, Error::Refresh(_));
         let is_replaced = is_refused && self.was_just_replaced(key).await;
         let mut working = self.working();
@@ -82,6 +83,20 @@ impl Session {
         tombstone.reason == EndReason::Rotated
             && tombstone.deadline >= repository.now()
             && repository.is_recently_replaced(key)
+    }
+
+    /// If the owner that was to create the session has crashed, the next attempt finds the session
+    /// or asks another owner.
+    async fn resume_despite_crash(&self, token: &RefreshToken) -> Result<(), Failure<Error>> {
+        let arrived = self.repository().now();
+        for _ in 1..REFRESH_TRIES_MAX {
+            match self.resume(token).await {
+                Err(Failure { error: Error::Commit(CommitError::Unknown), .. })
+                    if self.repository().may_repeat(arrived) => {}
+                resumed => return resumed,
+            }
+        }
+        self.resume(token).await
     }
 
     async fn resume(&self, token: &RefreshToken) -> Result<(), Failure<Error>> {

@@ -12,6 +12,7 @@ use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::read::PendingRead;
 use crate::unavailable::UnavailableReason;
+use crate::users::is_repeatable;
 use crate::violation::Violation;
 
 /// Request number of a probe. The answer shows only that an owner is reachable.
@@ -72,7 +73,11 @@ impl Node {
             return;
         }
         if let Some(target) = outgoing.target {
-            if !self.cluster.view.contains(target) {
+            if !self.cluster.is_reachable(target) && outgoing.commit.edits.iter().any(is_repeatable)
+            {
+                // Rule refresh-outlasts-owner (F5).
+                self.finish_forward(number, CommitOutcome::Unknown);
+            } else if !self.cluster.view.contains(target) {
                 if !self.forwarded_commits.may_return(target) {
                     self.finish_forward(number, CommitOutcome::Unknown);
                 }

@@ -11,6 +11,6 @@ pub(crate) use keys::{creates_lease, creates_sole_session, expires_at, only_sets
 pub(crate) use limit::UserLimits;
 pub(crate) use list::{count_sessions, list_sessions};
 pub(crate) use refresh_token::{
-    ends_linked_to, ends_refresh_token, is_exchange, is_refresh_token, linked_ends,
+    ends_linked_to, ends_refresh_token, is_exchange, is_refresh_token, is_repeatable, linked_ends,
 };
 pub(crate) use sign_out::{ends_of_user, is_from_future, sign_out_tombstone};

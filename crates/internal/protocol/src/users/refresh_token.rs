@@ -42,6 +42,12 @@ pub(crate) fn is_exchange(edit: &Edit) -> bool {
     matches!(edit, Edit::CompareAndSet { name, .. } if name.as_str() == REFRESH_TOKEN)
 }
 
+/// True if the edit exchanges a refresh token or starts its session. If the outcome is unknown, the
+/// caller can look for the result and try again.
+pub(crate) fn is_repeatable(edit: &Edit) -> bool {
+    matches!(edit, Edit::CompareAndSet { name, .. } if [REFRESH_TOKEN, STARTED_BY].contains(&name.as_str()))
+}
+
 /// The key of the refresh token that started the session, or its own.
 pub(super) fn device_of(store: &Store, key: SessionKey) -> SessionKey {
     let session = store.session(key);

@@ -4,7 +4,7 @@ use protocol::{Ack, Commit, CommitOutcome, Lifecycle, Message, SessionChange};
 use session::reserved::{REFRESH_TOKEN, STARTED_BY};
 use session::{Delta, DeltaBody, Edit, EndReason, SessionKey, Time, Tombstone, UserName};
 
-use crate::support::{Net, bare_commit, is_deltas, is_repair, key_of, name, user};
+use crate::support::{Net, bare_commit, is_deltas, is_forward, is_repair, key_of, name, user};
 
 fn ada() -> UserName {
     user("ada")
@@ -48,6 +48,29 @@ fn assert_ended_everywhere(net: &mut Net, expected: [bool; 3]) {
     for host in 0..net.hosts.len() {
         assert_eq!([0, 1, 2].map(|number| net.has_ended(host, key(number))), expected, "at {host}");
     }
+}
+
+/// Tests rule refresh-outlasts-owner (F5).
+#[test]
+fn only_a_refresh_stops_waiting_for_a_suspected_owner() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    net.create(0, key);
+    net.lose(is_forward);
+    let [exchange, start, other] = [REFRESH_TOKEN, STARTED_BY, "cart"].map(|register| {
+        let value = b"new".as_slice().into();
+        let edit = Edit::CompareAndSet { name: name(register), value, expected: None };
+        let commit = net.edits(0, key, vec![edit]);
+        net.ask(2, commit)
+    });
+    net.run_until("they are forwarded", |net| net.count(is_forward) >= 3);
+    let owner = net.incarnation(0);
+    net.crash(0);
+    let now = net.time(2);
+    net.drive(2, |node| node.handle_reachable(owner, false, now));
+    for ticket in [exchange, start] {
+        assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
+    }
+    assert!(!net.hosts[2].committed.contains_key(&other));
 }
 
 /// Tests rule refresh-token-ends (D10).
