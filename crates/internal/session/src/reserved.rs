@@ -6,7 +6,7 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 10] = [
+pub const READ_ONLY: [&str; 11] = [
     LABEL,
     NAMESPACE,
     EXAMPLE,
@@ -16,6 +16,7 @@ pub const READ_ONLY: [&str; 10] = [
     PERSISTENT,
     STARTED_BY,
     PROLONGS_REFRESH_TOKEN,
+    STAMP,
     REFRESH_TOKEN,
 ];
 
@@ -47,6 +48,9 @@ pub const STARTED_BY: &str = "replica.started-by";
 
 /// Marks a session each use of which prolongs the refresh token that started it.
 pub const PROLONGS_REFRESH_TOKEN: &str = "replica.prolongs-refresh-token";
+
+/// The digest of the credentials with which a login began. Its refresh token has it too.
+pub const STAMP: &str = "replica.stamp";
 
 /// The expiry that tower-sessions or actix-session has set, in milliseconds since 1970.
 pub const STORE_EXPIRY: &str = "replica.expiry";

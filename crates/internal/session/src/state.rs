@@ -73,7 +73,7 @@ impl SessionHeader {
 pub enum EndReason {
     /// The user logged out.
     Logout,
-    /// The application ended all sessions of the user.
+    /// The application or an operator ended it, or its login had a wrong stamp.
     Forced,
     /// Replaced by a session with a fresh id at login.
     Rotated,

@@ -63,7 +63,7 @@ impl Replica {
         let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
         let planned = NewRefreshToken::new(key, validity, Lifetime::default());
         let (token, _) =
-            self.repository.store_refresh_token(planned, &user, Some(label.into())).await?;
+            self.repository.store_refresh_token(planned, &user, Some(label.into()), None).await?;
         Ok(token)
     }
 

@@ -34,10 +34,11 @@ pub enum SessionEventKind {
     Created,
     /// It began because its user signed in, or came back with a refresh token.
     SignedIn,
-    /// It continues another session of its user under a fresh id, after [`Session::renew`] or
-    /// [`Session::sign_out_others`].
+    /// It continues another session of its user under a fresh id, after [`Session::renew`],
+    /// [`Session::change_stamp`] or [`Session::sign_out_others`].
     ///
     /// [`Session::renew`]: crate::Session::renew
+    /// [`Session::change_stamp`]: crate::Session::change_stamp
     /// [`Session::sign_out_others`]: crate::Session::sign_out_others
     Renewed,
     /// It was ended.

@@ -11,9 +11,16 @@ use crate::session::successor::Successor;
 impl Session {
     /// Ends the session, and all that could sign the visitor in again.
     pub(super) async fn log_out(&self) -> Result<Option<AckReport>, Failure> {
+        let reason = self.working().plan.end_reason();
+        if reason == EndReason::Forced && self.is_replaced().await {
+            // A parallel request may have changed the stamp, so the browser must keep its new
+            // cookies. If the new session has a wrong stamp too, its own check ends it.
+            self.working().give_way_to_successor(self.repository().now());
+            return Ok(None);
+        }
         self.working().done.has_signed_out = true;
         // This begins at once, so it holds even if the next step fails.
-        let refresh_tokens_ended = self.end_refresh_tokens(EndReason::Logout);
+        let refresh_tokens_ended = self.end_refresh_tokens(reason);
         let report = self.run_next_action().await?;
         self.end_unknown().await?;
         refresh_tokens_ended.await?;
@@ -28,17 +35,27 @@ impl Session {
         key: SessionKey,
         context: VersionVector,
     ) -> Result<AckReport, Failure> {
-        let repository = self.repository();
-        let is_signed_in = self.working().stored_user().is_some();
-        // A parallel request may have renewed the session since this one opened it. The logout
-        // would hide that, so ask first.
-        let earlier = if is_signed_in { repository.driver.tombstone(key).await } else { None };
-        let is_replaced = earlier.is_some_and(|end| end.reason == EndReason::Rotated);
-        let report = repository.end(key, context, EndReason::Logout).await?;
+        // The end would hide a renewal, so ask first.
+        let is_replaced = self.is_replaced().await;
+        let reason = self.working().plan.end_reason();
+        let report = self.repository().end(key, context, reason).await?;
         let mut working = self.working();
         let replaced_id = if is_replaced { working.found.id().cloned() } else { None };
         working.note_end(replaced_id);
         Ok(report.unwrap_or_default())
+    }
+
+    /// True if a parallel request has replaced the signed-in session since this one opened it.
+    async fn is_replaced(&self) -> bool {
+        let key = {
+            let working = self.working();
+            match working.found.key() {
+                Some(key) if working.stored_user().is_some() => key,
+                Some(_) | None => return false,
+            }
+        };
+        let end = self.repository().driver.tombstone(key).await;
+        end.is_some_and(|end| end.reason == EndReason::Rotated)
     }
 
     /// Starts to end the session of a login whose response has failed after its headers.

@@ -34,6 +34,7 @@ pub(crate) mod request;
 mod resume;
 mod rotated_ids;
 pub(crate) mod sign_in;
+mod stamp;
 mod successor;
 pub(crate) mod time;
 pub(crate) mod users;
@@ -100,6 +101,7 @@ use crate::session::working_copy::WorkingCopy;
 /// | delete any attribute | [`remove`](Self::remove) |
 /// | sign in and out | [`sign_in`](Self::sign_in), [`sign_in_with`](Self::sign_in_with), [`sign_out`](Self::sign_out), [`sign_out_others`](Self::sign_out_others) |
 /// | see who is signed in | [`user`](Self::user), [`require_user`](Self::require_user) |
+/// | end logins when a password changes | [`SignIn::stamp`](crate::SignIn::stamp), [`check_stamp`](Self::check_stamp), [`change_stamp`](Self::change_stamp) |
 /// | store or drop the edits now | [`save`](Self::save), [`discard`](Self::discard) |
 ///
 /// # When edits are stored
@@ -186,7 +188,8 @@ impl Session {
     /// ```
     ///
     /// The name is the one that you gave to [`sign_in`](Self::sign_in). This method does not check
-    /// that the account still exists in your database.
+    /// that the account still exists in your database, or that its [stamp](Self::check_stamp) is
+    /// unchanged.
     ///
     /// # Errors
     /// [`Error::NotSignedIn`], which is HTTP 401.
@@ -262,8 +265,9 @@ impl Session {
     }
 
     /// Discards what a response with status 500 would discard: all uncommitted changes except
-    /// [`sign_out`](Self::sign_out) and [`sign_out_others`](Self::sign_out_others). Call it where a
-    /// failure has another status, as in GraphQL.
+    /// [`sign_out`](Self::sign_out), [`sign_out_others`](Self::sign_out_others) and
+    /// [`change_stamp`](Self::change_stamp). Call it where a failure has another status, as in
+    /// GraphQL.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -4,10 +4,11 @@
 //! outlasts a failed request; [`SessionAction::is_retried_after`] and [`Plan::give_up`] say what
 //! outlasts a failed commit.
 
-use session::{Edit, SessionId, UserName};
+use session::{Edit, EndReason, SessionId, UserName};
 
 use crate::error::CommitError;
 use crate::session::refresh_token::NewRefreshToken;
+use crate::session::stamp::StampDigest;
 use crate::session::time::Lifetime;
 
 /// The changes of a request that are not committed yet.
@@ -25,6 +26,11 @@ pub(crate) struct Plan {
     pub(super) refresh_token: Option<NewRefreshToken>,
     /// The user whose other sessions end, until that has succeeded.
     pub(crate) end_others_of: Option<UserName>,
+    /// The stamp that the stored login gets when its user's other sessions end. It is among the
+    /// edits too, but outlasts a failure of the request.
+    pub(super) changed_stamp: Option<StampDigest>,
+    /// True if the sign-out follows from a wrong stamp, and the user has not asked for it.
+    pub(super) is_outdated: bool,
     /// True once the request has called `sign_in` or `renew`, even if that is committed. A new
     /// timeout changes the id too, but grants nothing and does not count.
     pub(crate) has_new_id: bool,
@@ -126,6 +132,12 @@ impl Plan {
         self.lifetime = Lifetime::default();
         self.promised_id = None;
         self.refresh_token = None;
+        self.changed_stamp = None;
+    }
+
+    /// The reason with which a sign-out ends the session and its refresh token.
+    pub(super) const fn end_reason(&self) -> EndReason {
+        if self.is_outdated { EndReason::Forced } else { EndReason::Logout }
     }
 
     /// True if a commit has nothing to write.
@@ -154,12 +166,13 @@ impl Plan {
 
     /// What is left of the plan when its request has failed: a sign-out, and the end of the other
     /// sessions of the user who is `signed_in`. The latter includes a fresh id, as the old one may
-    /// be stolen.
+    /// be stolen, and the changed stamp.
     pub(super) fn endings(&self, signed_in: Option<&UserName>, exists: bool) -> Self {
         let end_others_of = self.must_end_others_of(signed_in);
-        let mut endings = Self { end_others_of, ..Self::default() };
+        let mut endings = Self { end_others_of, is_outdated: self.is_outdated, ..Self::default() };
         if endings.end_others_of.is_some() {
             endings.renew(exists);
+            endings.changed_stamp = self.changed_stamp;
         }
         if self.step.signs_out() {
             endings.sign_out();

@@ -78,7 +78,7 @@ impl RefreshCookie {
         if let CookieChange::Set((token, _)) = take(&mut self.change) {
             ending.push(token);
         }
-        ending.extend(self.refused.take().filter(|_| reason == EndReason::Logout));
+        ending.extend(self.refused.take().filter(|_| reason != EndReason::Rotated));
         self.change = CookieChange::Delete;
         ending
     }

@@ -23,6 +23,7 @@ use crate::session::key::{Codec as _, Json};
 use crate::session::new_id::random;
 use crate::session::repeats;
 use crate::session::repository::{Loaded, Repository};
+use crate::session::stamp::StampDigest;
 use crate::session::time::{Lifetime, TimeLimit, system_time};
 use crate::session::users::SessionHandle;
 
@@ -175,6 +176,7 @@ pub(crate) struct Exchanged {
     /// Equal for parallel requests, so that they start one session.
     pub(crate) id: SessionId,
     pub(crate) lifetime: Lifetime,
+    pub(crate) stamp: Option<StampDigest>,
     /// The session that the token started before, if it is another one.
     pub(crate) earlier: Option<SessionId>,
     /// The header of the token itself.
@@ -225,6 +227,7 @@ impl Repository {
         NewRefreshToken { key, secret, stored, validity }: NewRefreshToken,
         user: &UserName,
         label: Option<EncodedValue>,
+        stamp: Option<StampDigest>,
     ) -> Result<(RefreshToken, SessionHeader)> {
         let (idle_ms, absolute_ms) = match validity {
             Validity::Fixed(time) => {
@@ -238,6 +241,7 @@ impl Repository {
         let mut edits = vec![Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into())];
         let label_name = AttributeName::from_static(LABEL);
         edits.extend(label.map(|label| Edit::SetRegister(label_name, label)));
+        edits.extend(stamp.map(StampDigest::to_edit));
         edits.extend(self.origin_marks());
         let creation = Creation {
             user: Some(user.clone()),
@@ -335,10 +339,11 @@ impl Repository {
             let id = stored.session_id(&secret, &user);
             let token = RefreshToken { secret, version_token, ..token };
             let label = data.attributes.register(LABEL).and_then(|label| Json::decode(label).ok());
+            let stamp = StampDigest::stored_in(&data);
             let header = data.header;
             let expires = system_time(last_access.plus(header.idle_ms).min(header.hard_deadline));
             let refreshed = Refreshed { user, token, label, expires };
-            return Ok(Exchanged { refreshed, id, lifetime, earlier, header });
+            return Ok(Exchanged { refreshed, id, lifetime, stamp, earlier, header });
         }
         Err(Failure::unavailable(Some(UnavailableReason::Overloaded)).into())
     }

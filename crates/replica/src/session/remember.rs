@@ -14,6 +14,7 @@ use crate::session::refresh_token::{
     mark_as_prolonging, stored_refresh_token,
 };
 use crate::session::repository::Loaded;
+use crate::session::stamp::StampDigest;
 use crate::session::time::Lifetime;
 use crate::session::working_copy::NewSession;
 
@@ -104,7 +105,8 @@ impl Session {
         let Some(planned) = self.working().plan.refresh_token.take() else { return };
         let Some(user) = &new.user else { return };
         let label = self.working().data.attributes.register(LABEL).map(EncodedValue::from);
-        match Box::pin(repository.store_refresh_token(planned, user, label)).await {
+        let stamp = StampDigest::stored_in(&self.working().data);
+        match Box::pin(repository.store_refresh_token(planned, user, label, stamp)).await {
             Ok((token, header)) => {
                 let expires = cookie_expiry(&header, header.created.hlc.time());
                 self.working().refresh_cookie.change = CookieChange::Set((token, expires));

@@ -135,13 +135,14 @@ impl Session {
         exchanged: &Exchanged,
         id: SessionId,
     ) -> Result<(), Failure<Error>> {
-        let Exchanged { refreshed, lifetime, .. } = exchanged;
+        let Exchanged { refreshed, lifetime, stamp, .. } = exchanged;
         {
             let mut working = self.working();
             working.plan.step = SessionAction::Resume(refreshed.user.clone());
             working.plan.lifetime = *lifetime;
             working.plan.promised_id = Some(id);
             working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;
+            working.set_stamp(*stamp).map_err(Error::from)?;
             if exchanged.header.is_rolling() {
                 working.edit(mark_as_prolonging()).map_err(Error::from)?;
             }

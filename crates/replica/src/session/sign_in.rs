@@ -10,12 +10,14 @@ use crate::session::failure::Failure;
 use crate::session::key::{Key as _, Register};
 use crate::session::plan::{Attributes, Scope};
 use crate::session::refresh_token::Validity;
+use crate::session::stamp::StampDigest;
 use crate::session::time::{Lifetime, TimeLimit};
 
 /// Set in sessions whose cookies outlive the browser.
 const PERSISTENT: Register<bool> = Register::new(session::reserved::PERSISTENT);
 
-/// Chooses how long a login lasts. Pass it to [`Session::sign_in_with`].
+/// Chooses how long a login lasts, and gives it a [stamp](Self::stamp). Pass it to
+/// [`Session::sign_in_with`].
 ///
 /// By default, a login ends after 30 minutes without use, after 24 hours, or when the browser is
 /// closed.
@@ -70,6 +72,7 @@ pub struct SignIn {
     absolute: Option<Duration>,
     is_persistent: bool,
     remember: Option<Validity>,
+    stamp: Option<StampDigest>,
 }
 
 impl SignIn {
@@ -77,7 +80,39 @@ impl SignIn {
     ///
     /// See the example of [`SignIn`].
     pub const fn new() -> Self {
-        Self { attributes: None, idle: None, absolute: None, is_persistent: false, remember: None }
+        Self {
+            attributes: None,
+            idle: None,
+            absolute: None,
+            is_persistent: false,
+            remember: None,
+            stamp: None,
+        }
+    }
+
+    /// Ties the login to the user's credentials. A *stamp* is any bytes that change with them, such
+    /// as the password hash. [`Session::check_stamp`] signs a login out once its stamp is outdated.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # let password_hash = String::from("$argon2id$…");
+    /// session.sign_in_with("42", replica::SignIn::new().stamp(&password_hash))?;
+    /// # session.save().await?;
+    ///
+    /// // In each later request, with the hash that your database has then:
+    /// session.check_stamp(&password_hash)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The nodes keep only a digest of the stamp. It is quick to compute, so never pass the password
+    /// itself. The stamp survives a new id, new timeouts and ["stay signed in"](Self::remember). A
+    /// later sign-in does not inherit it, so give each sign-in a stamp.
+    pub fn stamp(mut self, stamp: impl AsRef<[u8]>) -> Self {
+        self.stamp = Some(StampDigest::new(stamp.as_ref()));
+        self
     }
 
     /// Whether the new session keeps the attributes. By default it does, unless another user was
@@ -120,7 +155,8 @@ impl SignIn {
     /// See the example of [`SignIn`].
     ///
     /// The new session starts without the attributes of the old one. Ask for the password again
-    /// before a sensitive action.
+    /// before a sensitive action, and then call [`Session::renew`]: another sign-in would end
+    /// "stay signed in".
     pub fn remember(mut self, time: Duration) -> Self {
         self.remember = Some(Validity::Fixed(time));
         self
@@ -182,6 +218,10 @@ impl Session {
     /// another user was signed in, it starts empty, without the earlier edits of this request. Use
     /// [`sign_in_with`](Self::sign_in_with) to choose yourself.
     ///
+    /// **A sign-in ends "stay signed in", even for the same user,** and drops the stamp and the
+    /// timeouts of the earlier login. If you only ask for the password again before a sensitive
+    /// action, call [`renew`](Self::renew) instead.
+    ///
     /// If this session ends elsewhere before the commit, the commit fails with
     /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
     /// The same holds if the response has an error status (see `SessionLayer`). But if another
@@ -194,8 +234,9 @@ impl Session {
         self.sign_in_with(user, SignIn::new())
     }
 
-    /// Like [`sign_in`](Self::sign_in), with options: "stay signed in", other timeouts, and whether
-    /// the new session keeps the attributes. [`SignIn`] has them all.
+    /// Like [`sign_in`](Self::sign_in), with options: "stay signed in", a stamp, other timeouts,
+    /// and whether the new session keeps the attributes. [`SignIn`] has them all. They replace the
+    /// options of an earlier login.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -216,8 +257,8 @@ impl Session {
     /// [`set_absolute_timeout`](Self::set_absolute_timeout).
     ///
     /// # Errors
-    /// The user's name is empty or longer than 255 bytes; or the attributes are to be kept, but the
-    /// session is not [available](Self::is_available).
+    /// The user's name is empty or longer than 255 bytes; the attributes are to be kept, but the
+    /// session is not [available](Self::is_available); or they leave no room for the options.
     pub fn sign_in_with(&self, user: &str, options: impl Into<SignIn>) -> Result<()> {
         let options = options.into();
         if options.attributes == Some(Attributes::Keep) && !self.is_available() {
@@ -229,7 +270,10 @@ impl Session {
             absolute_ms: options.absolute.map(|timeout| self.timeout_ms(timeout)),
         };
         self.working().sign_in(user.clone(), options.attributes, lifetime);
+        // If the session has room for only one of the two, the login needs its stamp more.
+        let stamped = self.working().set_stamp(options.stamp);
         self.plan_refresh_token(&user, options.remember, lifetime);
+        stamped?;
         if options.is_persistent {
             self.set_reserved(PERSISTENT, true)
         } else if self.is_persistent() {
@@ -247,8 +291,9 @@ impl Session {
         self.get(PERSISTENT).is_ok_and(|value| value == Some(true))
     }
 
-    /// Gives the session a fresh id and keeps its user, attributes and absolute timeout. Call it
-    /// after a privilege change.
+    /// Gives the session a fresh id and keeps its user, attributes, stamp, absolute timeout and
+    /// "stay signed in". Call it after a privilege change, or after you have asked for the password
+    /// again.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -271,7 +316,8 @@ impl Session {
         self.working().renew();
     }
 
-    /// Signs the user out on all other devices. Call it after a password change.
+    /// Signs the user out on all other devices. For a password change on a site with stamps, call
+    /// [`change_stamp`](Self::change_stamp) instead.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -323,7 +369,7 @@ impl Session {
     }
 
     /// After the response the layer commits nothing, but a sign-out must hold without `save`.
-    fn sign_out_if_answered(&self) {
+    pub(super) fn sign_out_if_answered(&self) {
         let working = self.working();
         // A session that was opened by its handle has no id, and belongs to no response.
         if !working.done.is_answered || (working.found.exists() && working.found.id().is_none()) {

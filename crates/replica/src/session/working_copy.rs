@@ -21,6 +21,7 @@ use crate::error::{CommitError, WriteError};
 use crate::session::found::{Found, Presence};
 use crate::session::plan::{Attributes, Plan, Scope, SessionAction};
 use crate::session::refresh_cookie::RefreshCookie;
+use crate::session::stamp::{STAMP_ATTRIBUTE, StampDigest};
 use crate::session::time::Lifetime;
 
 /// Writer of the stamps in a working copy. They are never sent: the committing node assigns new
@@ -241,10 +242,41 @@ impl WorkingCopy {
         }
     }
 
+    /// Like `sign_out_others`, and the session with the fresh id has this stamp.
+    pub(super) fn change_stamp(&mut self, stamp: StampDigest) {
+        if self.user().is_none() {
+            return;
+        }
+        self.sign_out_others();
+        // If a planned sign-in fails, its stamp must not pass to the stored login.
+        if self.plan.step == SessionAction::Renew {
+            self.plan.changed_stamp = Some(stamp);
+        }
+        self.set_changed_stamp(stamp);
+    }
+
+    /// Gives the next session this stamp or none, whichever stamp the present session has.
+    pub(super) fn set_stamp(&mut self, stamp: Option<StampDigest>) -> Result<(), WriteError> {
+        match stamp {
+            Some(stamp) => self.edit(stamp.to_edit()),
+            None if StampDigest::stored_in(&self.data).is_some() => {
+                self.edit(Edit::Remove(STAMP_ATTRIBUTE))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn set_changed_stamp(&mut self, stamp: StampDigest) {
+        if let Err(error) = self.edit(stamp.to_edit()) {
+            tracing::warn!("a login cannot get its new stamp, and will be signed out: {error}");
+        }
+    }
+
     /// Ends the session; reads see an empty one.
     pub(super) fn sign_out(&mut self) {
         self.hide_attributes();
         self.plan.sign_out();
+        self.plan.is_outdated = false;
     }
 
     /// The id that the client will have in its next request, for a form that depends on it.
@@ -266,6 +298,9 @@ impl WorkingCopy {
         if scope == Scope::Endings {
             self.plan = self.plan.endings(self.proven_user(), self.found.exists());
             self.undo_edits();
+            if let Some(stamp) = self.plan.changed_stamp {
+                self.set_changed_stamp(stamp);
+            }
         }
     }
 

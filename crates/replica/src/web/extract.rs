@@ -146,7 +146,8 @@ impl<S: Send + Sync> FromRequestParts<S> for LoginSession {
 ///
 /// **It does not check that the account still exists, or that its password is unchanged.** Call
 /// [`end_all`](crate::Replica::end_all) after such a change, or load the user from your database in
-/// each request, as `docs/use/accounts.md` in the repository does.
+/// each request and call [`check_stamp`](Session::check_stamp), as
+/// `docs/use/accounts.md` in the repository does.
 #[derive(Clone, Debug)]
 pub struct AuthUser(pub UserName);
 

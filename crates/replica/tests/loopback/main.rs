@@ -31,6 +31,7 @@ mod remember;
 mod replaced_ids;
 mod routes;
 mod same_origin;
+mod stamps;
 mod streams;
 mod support;
 mod users;

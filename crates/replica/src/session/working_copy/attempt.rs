@@ -153,10 +153,18 @@ impl WorkingCopy {
     /// Records that the session has ended. If a parallel request has replaced it, `replaced_id` is
     /// its id.
     pub(crate) fn note_end(&mut self, replaced_id: Option<SessionId>) {
-        self.found.presence = Presence::Absent { ended: Some(EndReason::Logout), replaced_id };
+        self.found.presence = Presence::Absent { ended: Some(self.plan.end_reason()), replaced_id };
         self.found.unavailable = None;
         self.done.ended_user = self.data.header.user.take();
         self.done.is_client_id_stale = true;
+    }
+
+    /// Gives up the plan, because a parallel request has replaced the session. The response leaves
+    /// the client's id alone.
+    pub(crate) fn give_way_to_successor(&mut self, now: Time) {
+        self.discard();
+        self.note_ended_elsewhere(EndReason::Rotated, now);
+        self.done.is_client_id_stale = false;
     }
 
     /// Records that a sign-out is complete. The edits after it are left for a new session.
@@ -174,6 +182,7 @@ impl WorkingCopy {
     /// Records that an attempt is complete, including the end of the user's other sessions.
     pub(crate) fn note_success(&mut self, report: AckReport) {
         self.plan.end_others_of = None;
+        self.plan.changed_stamp = None;
         let worst = self.done.report.map_or(report, |earlier| worst_report(earlier, report));
         self.done.report = Some(worst);
     }

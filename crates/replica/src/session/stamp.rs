@@ -1,0 +1,153 @@
+//! Stamps tie a login to the credentials with which it began.
+
+use std::fmt;
+
+use session::reserved::STAMP;
+use session::{AttributeName, Edit, Session as Data};
+use sha2::{Digest as _, Sha256};
+
+use crate::error::{Error, OpenError, Result};
+use crate::session::Session;
+
+pub(super) const STAMP_ATTRIBUTE: AttributeName = AttributeName::from_static(STAMP);
+
+/// With 128 bits, nobody finds a second stamp with the digest of a given one.
+const DIGEST_BYTES: usize = 16;
+
+/// What a session and its refresh token keep of a stamp.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StampDigest([u8; DIGEST_BYTES]);
+
+impl StampDigest {
+    /// Digests are stored, so another formula would sign everybody out.
+    pub(super) fn new(stamp: &[u8]) -> Self {
+        let hash = Sha256::new().chain_update("stamp of a login ").chain_update(stamp).finalize();
+        Self(std::array::from_fn(|index| hash[index]))
+    }
+
+    pub(super) fn stored_in(data: &Data) -> Option<Self> {
+        let bytes = data.attributes.register(STAMP)?;
+        bytes.try_into().ok().map(Self)
+    }
+
+    pub(super) fn to_edit(self) -> Edit {
+        Edit::SetRegister(STAMP_ATTRIBUTE, self.0.as_slice().into())
+    }
+}
+
+impl fmt::Debug for StampDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StampDigest(..)")
+    }
+}
+
+impl Session {
+    /// Signs this device out unless its login has this [stamp](crate::SignIn::stamp). Call it in
+    /// each request, with the user's present stamp from your database. A password reset then ends
+    /// the earlier logins, even if the tool that resets it knows nothing about sessions.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// use replica::{Error, SignIn};
+    ///
+    /// session.sign_in_with("42", SignIn::new().stamp("the password hash"))?;
+    /// # session.save().await?;
+    /// session.check_stamp("the password hash")?;
+    ///
+    /// let checked = session.check_stamp("the hash after a reset");
+    /// assert!(matches!(checked, Err(Error::NotSignedIn)));
+    /// assert!(!session.is_signed_in());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// A match writes nothing, and asks no other node. After a mismatch, the session and its
+    /// refresh token end as after [`sign_out`](Self::sign_out), but with the reason
+    /// [`EndReason::Forced`](crate::EndReason::Forced). A guest keeps the session.
+    ///
+    /// **A login without a stamp is signed out too.** `docs/use/devices.md` in the repository shows
+    /// how a running site adopts stamps.
+    ///
+    /// # Errors
+    /// [`Error::NotSignedIn`] (401) if the stamp differs, the login has none, or nobody is signed
+    /// in. [`OpenError::Unavailable`] (503) if the session is not [available](Self::is_available);
+    /// the user then stays signed in.
+    // Rule stamp-stays-with-login (D19).
+    pub fn check_stamp(&self, stamp: impl AsRef<[u8]>) -> Result<()> {
+        let present = StampDigest::new(stamp.as_ref());
+        let mut working = self.working();
+        if working.user().is_none() {
+            if working.found.is_unavailable() {
+                return Err(OpenError::Unavailable.into());
+            }
+            return Err(Error::NotSignedIn);
+        }
+        if StampDigest::stored_in(&working.data) == Some(present) {
+            return Ok(());
+        }
+        working.sign_out();
+        working.plan.is_outdated = true;
+        drop(working);
+        self.sign_out_if_answered();
+        Err(Error::NotSignedIn)
+    }
+
+    /// Gives this login a new [stamp](crate::SignIn::stamp), and signs the user out on all other
+    /// devices. Call it when users change their own password.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// # session.sign_in_with("42", replica::SignIn::new().stamp("the old hash"))?;
+    /// # session.save().await?;
+    /// # replica::testing::Browser::signed_in(&replica, "42").await?;
+    /// # async fn store_in_database(_: &str) -> std::io::Result<()> { Ok(()) }
+    /// // After you have checked the old password:
+    /// session.change_stamp("the new hash");
+    /// session.save().await?;
+    /// store_in_database("the new hash").await?;
+    ///
+    /// session.check_stamp("the new hash")?;
+    /// assert_eq!(replica.sessions_of("42").await?.len(), 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// **[Save](Self::save) before you update your database.** Otherwise a request from another tab
+    /// could find the new stamp in the database and the old one in the session, and sign this device
+    /// out. If the update fails, this device is signed out, and the old password still works.
+    ///
+    /// This device stays signed in with a fresh id, its attributes, its timeouts and its choice of
+    /// "stay signed in". The other devices lose their sessions and refresh tokens. The streams of
+    /// all devices close, so a page on this device must reconnect.
+    ///
+    /// Like [`sign_out_others`](Self::sign_out_others), it takes effect at the commit, whatever the
+    /// status of the response. It does nothing unless a user is signed in.
+    pub fn change_stamp(&self, stamp: impl AsRef<[u8]>) {
+        self.working().change_stamp(StampDigest::new(stamp.as_ref()));
+        self.sign_out_if_answered();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_of_a_stamp_never_changes() {
+        // printf 'stamp of a login hash' | sha256sum
+        assert_eq!(
+            StampDigest::new(b"hash").0,
+            0xd67e4c68_148d11d9_68703b43_a7135433_u128.to_be_bytes()
+        );
+    }
+
+    #[test]
+    fn the_options_of_a_sign_in_do_not_show_the_stamp() {
+        let shown = |stamp| format!("{:?}", crate::SignIn::new().stamp(stamp));
+        assert_eq!(shown("one"), shown("another"));
+    }
+}
