@@ -362,6 +362,8 @@ source "$repo/scripts/accounts/steps.sh"
 [[ $option =~ ^(|--long|--accounts)$ ]] || fail "usage: cargo x embed [--long | --accounts]"
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
+# The tests of the workspace build these too, so after them this does nothing.
+cargo build --quiet --workspace --bin replica-node --examples
 if [[ $option == --accounts ]]; then
     ports=$(free_ports)
     site_with_accounts
@@ -369,8 +371,6 @@ if [[ $option == --accounts ]]; then
     exit
 fi
 
-# The tests of the workspace build these too, so after them this does nothing.
-cargo build --quiet --workspace --bin replica-node --examples
 # It takes longer than we wait for the demo.
 [[ $option != --long ]] || cargo build --quiet -p replica-node
 

@@ -1,22 +1,25 @@
 //! Handlers that a reader adds to the site of `docs/use/accounts.md`, with its error type.
 
-use std::time::Duration;
-
 use anyhow::Context as _;
 use axum::Router;
-use axum::extract::State;
+use axum::response::sse::{Event, Sse};
 use axum::routing::{get, post};
-use replica::{Attributes, Session, SignIn};
-use sqlx::SqlitePool;
+use futures_util::{Stream, stream};
+use replica::{Register, Session};
 
 use crate::error::Result;
 use crate::user::User;
 
-pub fn routes(db: SqlitePool) -> Router {
+/// The attribute that the guide's `admin` checks.
+const ROLE: Register<String> = Register::new("role");
+
+pub fn routes() -> Router {
     Router::new()
         .route("/form", get(form).post(submit))
-        .route("/hash", post(change_hash))
-        .with_state(db)
+        .route("/greeting", get(greeting))
+        .route("/promote", post(promote))
+        .route("/events", get(events))
+        .fallback(form)
 }
 
 async fn form(session: Session) -> Result<String> {
@@ -29,15 +32,14 @@ async fn submit(session: Session, token: String) -> Result<()> {
     Ok(())
 }
 
-async fn change_hash(
-    State(db): State<SqlitePool>,
-    session: Session,
-    mut user: User,
-    hash: String,
-) -> Result<()> {
-    let update = sqlx::query("UPDATE users SET password_hash = $1 WHERE id = $2");
-    update.bind(&hash).bind(user.id).execute(&db).await?;
-    user.password_hash = hash;
-    let options = SignIn::new().remember_rolling(Duration::from_secs(3600));
-    Ok(session.sign_in_with(&user.session_name(), options.attributes(Attributes::Keep))?)
+async fn greeting(user: Option<User>) -> &'static str {
+    if user.is_some() { "user" } else { "guest" }
+}
+
+async fn promote(session: Session) -> Result<()> {
+    Ok(session.set(ROLE, "admin")?)
+}
+
+async fn events(_: User) -> Sse<impl Stream<Item = std::io::Result<Event>>> {
+    Sse::new(stream::pending())
 }

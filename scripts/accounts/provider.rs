@@ -6,7 +6,7 @@ use std::sync::Once;
 
 use axum::extract::{Form, Query};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Redirect;
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use oauth2::{PkceCodeChallenge, PkceCodeVerifier};
@@ -44,18 +44,26 @@ async fn authorize(Query(query): Query<Fields>) -> Redirect {
     Redirect::to(&format!("{}?code={code}&state={}", query["redirect_uri"], query["state"]))
 }
 
-async fn token(headers: HeaderMap, Form(form): Form<Fields>) -> Result<Answer, StatusCode> {
-    let (person, challenge) = form["code"].split_once('.').ok_or(StatusCode::BAD_REQUEST)?;
+async fn token(headers: HeaderMap, Form(form): Form<Fields>) -> (StatusCode, Answer) {
+    let (person, challenge) = form["code"].split_once('.').unwrap_or_default();
     let verifier = PkceCodeVerifier::new(form["code_verifier"].clone());
     if headers["authorization"] != CLIENT
         || PkceCodeChallenge::from_code_verifier_sha256(&verifier).as_str() != challenge
     {
-        return Err(StatusCode::BAD_REQUEST);
+        return (StatusCode::BAD_REQUEST, Json([("error", "invalid_grant".into())].into()));
     }
-    Ok(Json([("access_token", person.into()), ("token_type", "bearer".into())].into()))
+    let token = [("access_token", person.into()), ("token_type", "bearer".into())];
+    (StatusCode::OK, Json(token.into()))
 }
 
-async fn userinfo(headers: HeaderMap) -> Answer {
+/// Like GitHub, it demands a `User-Agent`, and gives a person who is a number an `id` and no `sub`.
+async fn userinfo(headers: HeaderMap) -> Response {
+    if !headers.contains_key("user-agent") {
+        return StatusCode::FORBIDDEN.into_response();
+    }
     let person = headers["authorization"].to_str().unwrap().strip_prefix("Bearer ").unwrap();
-    Json([("sub", person.into())].into())
+    match person.parse::<u64>() {
+        Ok(id) => Json(HashMap::from([("id", id)])).into_response(),
+        Err(_) => Json(HashMap::from([("sub", person), ("id", "another")])).into_response(),
+    }
 }

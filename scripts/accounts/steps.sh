@@ -7,6 +7,7 @@ site_with_accounts() {
     new_project accounts
     add_dependencies docs/use/accounts.md "cargo add sqlx"
     add_dependencies docs/use/how-to.md "--features testing"
+    cargo add --dev futures-util tower --features tower/util
     expect_provider aws-lc-rs
     # The tests hash about a hundred passwords.
     printf '[profile.dev.package.argon2]\nopt-level = 2\n' >>Cargo.toml
@@ -22,9 +23,11 @@ test_accounts() {
     mkdir -p tests/site
     cp "$repo"/scripts/accounts/*.rs tests/site
     {
-        sed 's|// Merge your other routers here.|.merge(orders::routes()).merge(handlers::routes(db.clone()))|' \
+        sed 's|// Add your other routes here.|.merge(orders::routes()).merge(admin::routes()).merge(handlers::routes())|' \
             src/main.rs
         block docs/use/guide.md 'mod orders'
+        echo '#[allow(dead_code)]'
+        block docs/use/guide.md 'mod admin'
         echo 'mod handlers; mod provider; mod tests;'
     } >tests/site/main.rs
     cargo test --test site --no-run
@@ -53,10 +56,16 @@ accounts_outlive_a_node() {
     done
     grep -q "member of the cluster.*$1" "$log" || fail "the mode is not $1"
     for user in {1..30}; do
-        visit_as "$user" $((user % 3 + 1)) /register --data "name=user$user&password=analytical"
+        visit_as "$user" $((user % 3 + 1)) /register --data "name=user$user&password=analytical&stay=true"
     done
+    "$programs/replica-node" sessions end --user 1 --node "127.0.0.1:${ports}2"
+    expect "the user whom the operator has signed out" 401 \
+        "$(visit_as 1 1 /account --no-fail --output /dev/null --write-out '%{http_code}')"
+    visit_as 1 1 /login --data "name=user1&password=analytical&stay=true"
     kill -KILL "${nodes[2]}"
     for user in {1..30}; do
+        # Every second browser was closed, and has only the cookie of "stay signed in".
+        ((user % 2)) || sed -i '/-refresh/!d' "browsers/$user/other"
         if [[ $(visit_as "$user" 1 /account) == "Account $user "* &&
             $(visit_as "$user" 2 /account) == "Account $user "* ]]; then
             kept=$((kept + 1))

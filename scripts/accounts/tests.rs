@@ -1,18 +1,29 @@
 //! Tests the site of `docs/use/accounts.md` on three nodes. `embed.sh` puts the files of this folder
-//! beside the page's blocks, and merges `handlers` and the guide's `orders` into the router.
+//! beside the page's blocks, and merges `handlers` and the guide's `orders` and `admin` into the router.
+
+use std::cell::{Cell, RefCell};
+use std::fs::File;
+use std::time::Duration;
 
 use argon2::{Argon2, PasswordHasher};
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use axum::{Form, Router};
+use futures_util::future::join_all;
 use replica::Replica;
 use replica::testing::{Browser, cluster};
 use sqlx::SqlitePool;
+use tokio::time::timeout;
+use tower::ServiceExt as _;
 
 const PASSWORD: &str = "analytical";
+const NEW_PASSWORD: &str = "difference";
 
-/// Pages behind `User`, `AuthUser` and `require_user`.
-const PROTECTED: [&str; 3] = ["/account", "/orders", "/form"];
+/// Far longer than a stream needs to close.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Pages behind `User`, `AuthUser` and `require_user`, and a fallback.
+const PROTECTED: [&str; 4] = ["/account", "/orders", "/form", "/unknown"];
 
 struct Site {
     nodes: [Replica; 3],
@@ -50,6 +61,15 @@ impl Site {
 
     async fn ada(&self) -> Browser {
         self.sign_in("/login", "ada", PASSWORD).await
+    }
+
+    async fn change_password(
+        &self,
+        browser: &mut Browser,
+        old: &str,
+        new: &str,
+    ) -> Response<String> {
+        browser.post(&self.apps[1], "/password", Form([("old", old), ("new", new)])).await
     }
 
     /// The number on the page of the account; `None` if the browser is signed out.
@@ -143,14 +163,70 @@ async fn a_deleted_user_does_not_get_the_next_account() {
 }
 
 #[tokio::test]
-async fn a_users_own_change_of_password_signs_only_the_other_devices_out() {
+async fn a_deleted_administrator_who_registers_anew_has_no_role() {
+    let site = Site::start().await;
+    let mut ada = site.ada().await;
+    ada.post(&site.apps[0], "/promote", ()).await;
+    assert_eq!(ada.get(&site.apps[1], "/admin").await.status(), 200);
+    site.execute("DELETE FROM users WHERE id = 1").await;
+    assert_eq!(site.submit(&mut ada, "/register", "ada", PASSWORD).await, 303);
+    assert_eq!(site.account(&mut ada).await, Some(2));
+    assert_eq!(ada.get(&site.apps[1], "/admin").await.status(), 403);
+}
+
+#[tokio::test]
+async fn a_change_of_password_signs_only_the_other_devices_out_and_closes_their_streams() {
     let site = Site::start().await;
     let mut laptop = site.ada().await;
+    laptop.post(&site.apps[0], "/promote", ()).await;
     let mut phone = site.ada().await;
-    assert_eq!(laptop.post(&site.apps[1], "/hash", "another").await.status(), 200);
+    let cookies =
+        Vec::from_iter(phone.cookies.iter().map(|(name, value)| format!("{name}={value}")));
+    let request = Request::get("/events").header("cookie", cookies.join("; ")).body(Body::empty());
+    let stream = site.apps[2].clone().oneshot(request.unwrap()).await.unwrap();
+    assert_eq!(stream.status(), 200);
+
+    for (old, new) in [("wrong", NEW_PASSWORD), (PASSWORD, "1234567")] {
+        assert_eq!(site.change_password(&mut laptop, old, new).await.status(), 400);
+        assert_eq!(site.account(&mut phone).await, Some(1));
+    }
+    let changed = site.change_password(&mut laptop, PASSWORD, NEW_PASSWORD).await;
+    assert_eq!(location(&changed), "/account");
+    timeout(PATIENCE, to_bytes(stream.into_body(), 0)).await.expect("the stream closes").unwrap();
+    assert_eq!(site.account(&mut after_restart(phone.clone())).await, None);
     assert_eq!(site.account(&mut phone).await, None);
-    assert_eq!(site.account(&mut laptop).await, Some(1));
+    assert_eq!(laptop.get(&site.apps[2], "/admin").await.status(), 200);
     assert_eq!(site.account(&mut after_restart(laptop)).await, Some(1));
+    assert_eq!(site.submit(&mut phone, "/login", "ada", PASSWORD).await, 401);
+    assert_eq!(site.submit(&mut phone, "/login", "ada", NEW_PASSWORD).await, 303);
+}
+
+#[tokio::test]
+async fn a_change_of_password_beside_tabs_that_poll_keeps_the_user_signed_in() {
+    let site = Site::start().await;
+    for id in 2..12 {
+        let browser = RefCell::new(site.sign_in("/register", &format!("user{id}"), PASSWORD).await);
+        let is_changed = Cell::new(false);
+        let change = async {
+            let mut tab = browser.borrow().clone();
+            let answer = site.change_password(&mut tab, PASSWORD, NEW_PASSWORD).await;
+            assert_eq!(location(&answer), "/account");
+            browser.borrow_mut().store_cookies(&answer);
+            is_changed.set(true);
+        };
+        let polls = site.apps.iter().map(async |app| {
+            while !is_changed.get() {
+                let mut tab = browser.borrow().clone();
+                let answer = tab.get(app, "/account").await;
+                browser.borrow_mut().store_cookies(&answer);
+                tokio::task::yield_now().await;
+            }
+        });
+        tokio::join!(change, join_all(polls));
+        let mut browser = browser.into_inner();
+        assert_eq!(site.account(&mut browser).await, Some(id));
+        assert_eq!(site.account(&mut after_restart(browser)).await, Some(id));
+    }
 }
 
 #[tokio::test]
@@ -171,21 +247,24 @@ async fn session_errors_pass_through_the_error_type() {
 async fn an_optional_user_follows_the_login_and_the_logout() {
     let site = Site::start().await;
     let mut ada = site.ada().await;
-    assert!(ada.get(&site.apps[1], "/").await.body().contains("Your account"));
+    assert_eq!(ada.get(&site.apps[1], "/greeting").await.body(), "user");
     ada.post(&site.apps[1], "/logout", ()).await;
-    assert!(ada.get(&site.apps[2], "/").await.body().contains("Log in"));
+    assert_eq!(ada.get(&site.apps[2], "/greeting").await.body(), "guest");
 }
 
 #[tokio::test]
 async fn a_failure_of_the_database_or_a_node_signs_nobody_out() {
     let site = Site::start().await;
     let mut ada = site.ada().await;
+    let mut leaving = site.ada().await;
     site.execute("ALTER TABLE users RENAME TO away").await;
-    let failed = ada.get(&site.apps[1], "/").await;
+    assert_eq!(location(&leaving.post(&site.apps[1], "/logout", ()).await), "/");
+    assert!(leaving.cookies.is_empty());
+    let failed = ada.get(&site.apps[1], "/greeting").await;
     assert_eq!((failed.status().as_u16(), &**failed.body()), (500, "Something went wrong."));
     site.execute("ALTER TABLE away RENAME TO users").await;
     site.nodes[0].stop().await.unwrap();
-    assert_eq!(ada.get(&site.apps[0], "/").await.status(), 503);
+    assert_eq!(ada.get(&site.apps[0], "/greeting").await.status(), 503);
     assert_eq!(site.account(&mut ada).await, Some(1));
 }
 
@@ -210,40 +289,71 @@ async fn wrong_credentials_sign_nobody_in() {
 #[tokio::test]
 async fn the_callback_works_on_another_node_and_finds_the_same_account_again() {
     let site = Site::start().await;
-    for _ in 0..2 {
-        assert_eq!(site.account(&mut site.sign_in_by_oauth("ada").await).await, Some(2));
+    for person in ["ada", "583231"] {
+        let first = site.account(&mut site.sign_in_by_oauth(person).await).await;
+        assert!(first > Some(1));
+        assert_eq!(site.account(&mut site.sign_in_by_oauth(person).await).await, first);
     }
 }
 
 #[tokio::test]
-async fn a_wrong_or_repeated_state_is_refused() {
+async fn a_wrong_repeated_or_late_state_leads_to_the_login_page() {
     let site = Site::start().await;
     let mut grace = Browser::default();
     let callback = site.authorize(&mut grace, "grace").await;
     let _second_tab = site.authorize(&mut grace, "grace").await;
-    let foreign = site.authorize(&mut Browser::default(), "eve").await;
-    for wrong in [foreign, format!("{callback}x"), format!("{callback}{}", "x".repeat(200))] {
-        assert_eq!(grace.get(&site.apps[1], &wrong).await.status(), 403, "{wrong}");
+    let mut slow = Browser::default();
+    let foreign = site.authorize(&mut slow, "eve").await;
+    for wrong in [&foreign, &format!("{callback}x"), &callback.replace("state=", "_=")] {
+        assert_eq!(location(&grace.get(&site.apps[1], wrong).await), "/login", "{wrong}");
         assert_eq!(site.account(&mut grace).await, None);
     }
     let before_login = grace.clone();
     assert_eq!(location(&grace.get(&site.apps[1], &callback).await), "/account");
     for app in &site.apps {
-        assert_eq!(grace.get(app, &callback).await.status(), 403);
-        assert_eq!(before_login.clone().get(app, &callback).await.status(), 403);
+        assert_eq!(location(&grace.get(app, &callback).await), "/login");
+        assert_eq!(location(&before_login.clone().get(app, &callback).await), "/login");
     }
     assert_eq!(site.account(&mut grace).await, Some(2));
+
+    site.nodes.iter().for_each(|node| node.advance_clock(Duration::from_secs(3600)));
+    assert_eq!(location(&slow.get(&site.apps[1], &foreign).await), "/login");
+    assert_eq!(site.account(&mut slow).await, None);
 }
 
 #[tokio::test]
-async fn a_declined_or_failed_attempt_uses_its_state_up() {
+async fn an_error_of_the_provider_is_logged_and_uses_the_state_up() {
     let site = Site::start().await;
-    for (instead_of_code, status) in [("error=access_denied&_=", 303), ("code=wrong&_=", 500)] {
+    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/provider-errors.log");
+    let subscriber = tracing_subscriber::fmt().with_writer(File::create(path).unwrap()).finish();
+    tracing::subscriber::set_global_default(subscriber).unwrap();
+    for (instead_of_code, logged) in [
+        ("error=invalid_scope%0Aforged&_=", r"the provider says invalid_scope\nforged"),
+        ("code=expired&_=", "invalid_grant"),
+    ] {
         let mut grace = Browser::default();
         let callback = site.authorize(&mut grace, "grace").await;
         let failing = callback.replace("code=", instead_of_code);
-        assert_eq!(grace.get(&site.apps[1], &failing).await.status(), status);
-        assert_eq!(grace.get(&site.apps[2], &callback).await.status(), 403);
+        assert_eq!(location(&grace.get(&site.apps[1], &failing).await), "/login");
+        let log = std::fs::read_to_string(path).unwrap();
+        assert!(log.contains(logged), "{log}");
+        assert_eq!(location(&grace.get(&site.apps[2], &callback).await), "/login");
         assert_eq!(site.account(&mut grace).await, None);
     }
+}
+
+#[tokio::test]
+async fn only_the_last_five_attempts_are_kept() {
+    let site = Site::start().await;
+    let mut grace = Browser::default();
+    for _ in 0..320 {
+        location(&grace.post(&site.apps[0], "/oauth", ()).await);
+    }
+    let mut callbacks = Vec::new();
+    for _ in 0..6 {
+        callbacks.push(site.authorize(&mut grace, "grace").await);
+    }
+    assert_eq!(grace.post(&site.apps[2], "/promote", ()).await.status(), 200);
+    assert_eq!(location(&grace.get(&site.apps[1], &callbacks[0]).await), "/login");
+    assert_eq!(location(&grace.get(&site.apps[1], &callbacks[1]).await), "/account");
 }
