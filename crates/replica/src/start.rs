@@ -62,7 +62,7 @@ impl Replica {
     /// Outside of a tokio runtime with time and I/O enabled.
     pub async fn start(mut config: Config) -> Result<Self, StartError> {
         let mut secrets = Secrets::load(&config)?;
-        let folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
+        let folder = machine::claim_folder(&mut config, &secrets).await?;
         if folder.as_ref().is_some_and(|folder| folder.name() != secrets.identity.name()) {
             secrets.identity = config.identity()?;
         }
@@ -79,7 +79,7 @@ impl Replica {
         mut config: Config,
         mut secrets: Secrets,
     ) -> Result<Self, StartError> {
-        let mut folder = machine::claim_folder(&mut config, secrets.identity.name()).await?;
+        let mut folder = machine::claim_folder(&mut config, &secrets).await?;
         if let Some(folder) = &mut folder {
             let key = folder.lasting_key(secrets.keys.derive("lasting")).to_vec();
             let keys = TokenKeys::new(vec![key], config.cluster().name.as_str().as_bytes());

@@ -89,6 +89,19 @@ pub(crate) fn private_dir() -> DirBuilder {
     DirBuilder::new()
 }
 
+/// The ids of the owner of `path`, and of the user of this process.
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+pub(crate) fn owner_and_user(path: &Path) -> Option<(u32, u32)> {
+    let owner = std::os::unix::fs::MetadataExt::uid(&path.metadata().ok()?);
+    Some((owner, rustix::process::geteuid().as_raw()))
+}
+
+/// Other systems name no owner.
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+pub(crate) const fn owner_and_user(_: &Path) -> Option<(u32, u32)> {
+    None
+}
+
 /// Makes a change of names last. Windows cannot open a directory for that.
 pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }

@@ -8,11 +8,12 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 
-use transport::{Identity, NodeName};
+use transport::Identity;
 
 use crate::config::{Config, ConfigError, Fault, OpenStoreError};
 use crate::error::StartError;
-use crate::persistence::{Folder, InUse};
+use crate::persistence::{Folder, InUse, take_latest_free};
+use crate::secrets::Secrets;
 pub(crate) use advertise::{OwnHost, find_own_host, own_address_towards};
 
 impl Config {
@@ -50,17 +51,18 @@ pub(crate) fn create_data_dir(config: &Config) -> Result<(), ConfigError> {
     })
 }
 
-/// Locks the folder of the node `name` in `persistence.dir`, if that is set. A node whose name is
+/// Locks the folder of this node in `persistence.dir`, if that is set. A node whose name is
 /// arbitrary prefers a folder that exists, and takes its name: so it gets its slots back.
 pub(crate) async fn claim_folder(
     config: &mut Config,
-    name: &NodeName,
+    secrets: &Secrets,
 ) -> Result<Option<Folder>, ConfigError> {
     let Some(dir) = config.persistence().dir.clone() else { return Ok(None) };
     let shown = format!("{dir:?}");
-    let name = name.clone();
+    let name = secrets.identity.name().clone();
+    let keys = secrets.keys.clone();
     let is_arbitrary = config.has_arbitrary_name();
-    let claim = move || match is_arbitrary.then(|| Folder::latest_free(&dir)).flatten() {
+    let claim = move || match is_arbitrary.then(|| take_latest_free(&dir, &keys)).flatten() {
         Some(folder) => Ok(folder),
         None => Folder::of(&dir, name),
     };

@@ -12,7 +12,7 @@
 use std::num::NonZeroUsize;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use protocol::persistence::{LogRecord, LogSummary};
+use protocol::persistence::{LogHistory, LogRecord, LogSummary};
 use protocol::{Node, Options, codec};
 use serde::Serialize;
 use session::{Delta, RECORD_BYTES_MAX, Time};
@@ -138,6 +138,20 @@ fn load_all(shards: &mut [Node], queued: Receiver<States>, now: Time) -> Result<
 
 fn load(shard: &mut Node, states: &[u8], now: Time) -> Option<()> {
     for_each_record(states, |record| shard.load(record, now).then_some(()))
+}
+
+/// The last history of a log without sessions and ends; `None` for any other log. Reads no further
+/// than the first of them.
+pub(super) fn history_if_empty(reader: &mut Reader) -> Option<LogHistory> {
+    let mut summary = LogSummary::default();
+    while let Some(content) = reader.next_record().ok()? {
+        match content.as_slice() {
+            [SUMMARY, value @ ..] => summary = codec::decode(value).ok()?,
+            [SERVED, ..] => {}
+            _ => return None,
+        }
+    }
+    Some(summary.history)
 }
 
 /// The shard and the sessions of a record in a file that is set aside; `None` if it is damaged.

@@ -11,7 +11,6 @@
 //! sessions.unreadable-TIME   a log that could not be read
 //! ```
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -22,7 +21,7 @@ use session::ABSOLUTE_TIMEOUT_MS_MAX;
 use transport::NodeName;
 
 use super::claim::{ABANDONED_AFTER, Claim};
-use crate::system::{is_local_volume, private_dir, private_file, sync_dir};
+use crate::system::{is_local_volume, owner_and_user, private_dir, private_file, sync_dir};
 
 const LOCK: &str = "lock";
 const OWNER: &str = "owner";
@@ -101,16 +100,17 @@ impl Folder {
         Ok(folder)
     }
 
-    /// For a node that may have any name: the free folder that was written last. Blocks.
-    pub(crate) fn latest_free(dir: &Path) -> Option<Self> {
-        let candidate = |entry: fs::DirEntry| {
-            let folder = Self::unlocked(dir, entry.file_name().to_str()?.parse().ok()?);
-            let written = fs::metadata(folder.log_path()).and_then(|log| log.modified());
-            folder.path.join(LOCK).exists().then_some((written.ok(), folder))
-        };
-        let mut folders: Vec<_> = fs::read_dir(dir).ok()?.flatten().filter_map(candidate).collect();
-        folders.sort_by_key(|(written, _)| Reverse(*written));
-        folders.into_iter().find_map(|(_, mut folder)| folder.lock().is_ok().then_some(folder))
+    /// The folders that nodes have used in `dir`. None of them is locked yet.
+    pub(super) fn all_in(dir: &Path) -> Vec<Self> {
+        let mut folders = Vec::new();
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            if let Some(Ok(name)) = entry.file_name().to_str().map(str::parse)
+                && entry.path().join(LOCK).exists()
+            {
+                folders.push(Self::unlocked(dir, name));
+            }
+        }
+        folders
     }
 
     fn unlocked(dir: &Path, name: NodeName) -> Self {
@@ -132,6 +132,10 @@ impl Folder {
     /// `None` unless this process has the folder.
     pub(crate) fn clock_path(&self) -> Option<PathBuf> {
         self.lock.is_some().then(|| self.path.join(CLOCK))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     pub(super) fn log_path(&self) -> PathBuf {
@@ -363,6 +367,23 @@ pub(super) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
         }
         result => result.map(Some),
     }
+}
+
+/// What to do if `error` says that this process may not use `path`; `None` for other errors.
+pub(super) fn access_remedy(error: &io::Error, path: &Path) -> Option<String> {
+    if error.kind() != ErrorKind::PermissionDenied {
+        return None;
+    }
+    // The path may not exist yet, or lie in a folder that this process cannot enter.
+    for path in std::path::absolute(path).ok()?.ancestors() {
+        if let Some((owner, user)) = owner_and_user(path) {
+            return Some(format!(
+                "{path:?} belongs to user {owner}, and this process runs as user {user}; run it as \
+                 a user who may read and write everything in persistence.dir"
+            ));
+        }
+    }
+    None
 }
 
 /// An empty file that only its owner can read.

@@ -15,6 +15,7 @@ mod content;
 mod control;
 mod file;
 mod folder;
+mod free_folders;
 mod progress;
 mod set_aside;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use content::Content;
 pub(crate) use control::LogControl;
 use file::{Reader, Unreadable};
 pub(crate) use folder::{Folder, InUse};
+pub(crate) use free_folders::take_latest_free;
 pub use progress::RestoreStatus;
 use writer::{Disk, Scope, Writer};
 
@@ -303,7 +305,12 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Fold
             } else {
                 (Disk::Unread, "a session log is set aside, and its sessions are not restored")
             };
-            let notice = format!("{effect}: {path:?} {why}");
+            let mut notice = format!("{effect}: {path:?} {why}");
+            if let Unreadable::Io(error) = &why
+                && let Some(remedy) = folder::access_remedy(error, &path)
+            {
+                notice = format!("{effect}: {path:?} cannot be read ({error}); {remedy}");
+            }
             tracing::error!("{notice}");
             let content = Content::empty(options);
             return FolderState { content, disk: Ok(disk), notice: Some(notice) };

@@ -12,7 +12,7 @@ use protocol::persistence::LogSummary;
 use session::{Slot, Time, TokenKeys};
 
 use super::file::{LogFile, Loss, Unreadable};
-use super::folder::Folder;
+use super::folder::{Folder, access_remedy};
 use super::set_aside::SetAside;
 use super::{PersistenceStatus, Stores, content};
 use crate::limits::SHARDS;
@@ -93,6 +93,12 @@ struct Compaction {
     memory_bytes: usize,
 }
 
+/// Why the log cannot be written, and what to do.
+struct Failure {
+    cause: String,
+    remedy: String,
+}
+
 pub(super) struct Writer {
     folder: Folder,
     keys: Arc<ReadMostly<TokenKeys>>,
@@ -108,7 +114,7 @@ pub(super) struct Writer {
     memory_bytes: [usize; SHARDS as usize],
     density: f64,
     /// The last failure, until a new log is complete.
-    failure: Option<String>,
+    failure: Option<Failure>,
     retry_at: Instant,
     retry_after: Duration,
     counts: PersistenceStatus,
@@ -161,12 +167,9 @@ impl Writer {
                 (0, "logouts fail, because the old session log cannot be removed")
             }
         };
-        let problem = self.failure.as_ref().map(|failure| {
+        let problem = self.failure.as_ref().map(|Failure { cause, remedy }| {
             let path = self.folder.log_path();
-            format!(
-                "cannot write {path:?} ({failure}), so {effect}; give persistence.dir a writable \
-                 disk with free space"
-            )
+            format!("cannot write {path:?} ({cause}), so {effect}; {remedy}")
         });
         let bytes = bytes + self.compaction.as_ref().map_or(0, |it| it.log.bytes());
         PersistenceStatus { bytes, problem, ..self.counts.clone() }
@@ -319,7 +322,7 @@ impl Writer {
         self.compaction = None;
         self.folder.delete_new();
         self.counts.failures += 1;
-        self.failure = Some(error.to_string());
+        self.failure = Some(Failure::new(error, &self.folder));
         self.retry_at = Instant::now() + self.retry_after;
         self.retry_after = RETRY_MAX.min(2 * self.retry_after);
     }
@@ -333,7 +336,7 @@ impl Writer {
         };
         match &retired {
             Ok(()) => self.disk = Disk::Empty,
-            Err(error) => _ = self.failure.get_or_insert_with(|| error.to_string()),
+            Err(error) => _ = self.failure.get_or_insert_with(|| Failure::new(error, &self.folder)),
         }
         retired.is_ok()
     }
@@ -448,6 +451,14 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.compaction = None;
         self.folder.delete_new();
+    }
+}
+
+impl Failure {
+    fn new(error: &io::Error, folder: &Folder) -> Self {
+        let remedy = access_remedy(error, folder.path())
+            .unwrap_or_else(|| "give persistence.dir a writable disk with free space".to_owned());
+        Self { cause: error.to_string(), remedy }
     }
 }
 

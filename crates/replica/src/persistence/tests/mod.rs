@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod compaction;
+mod shared_volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -487,18 +488,27 @@ fn without_a_folder_the_node_runs_and_writes_once_it_can() {
     assert!(Process::start(&blocked).is_alive(2));
 }
 
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 #[test]
-fn nodes_that_share_a_volume_take_the_latest_free_folder() {
-    let dir = TempDir::new().unwrap();
-    assert!(Folder::latest_free(dir.path()).is_none());
-    for (name, age) in [("old", 60), ("new", 1)] {
-        let folder = Folder::of(dir.path(), name.parse().unwrap()).unwrap();
-        let written = std::time::SystemTime::now() - std::time::Duration::from_secs(age);
-        fs::File::create(folder.log_path()).unwrap().set_modified(written).unwrap();
-    }
-    fs::create_dir(dir.path().join("other")).unwrap();
-    let taken: Vec<Folder> = std::iter::from_fn(|| Folder::latest_free(dir.path())).collect();
-    assert_eq!(taken.iter().map(|it| it.name().as_str()).collect::<Vec<_>>(), ["new", "old"]);
+fn a_denied_access_names_the_owner_of_the_folder_and_the_user_of_the_process() {
+    use std::os::unix::fs::{MetadataExt as _, chown};
+
+    let dir = with_log(GOLDEN);
+    let mut process = Process::start(dir.path());
+    let folder = dir.path().join("n1");
+    let user = folder.metadata().unwrap().uid();
+    // Only root can give a folder away.
+    let owner = if chown(&folder, Some(65_532), None).is_ok() { 65_532 } else { user };
+    let mut expect_named = |path: &Path, owner: u32| {
+        process.log.writer.fail(&std::io::ErrorKind::PermissionDenied.into());
+        let problem = process.problem();
+        let named =
+            format!("{path:?} belongs to user {owner}, and this process runs as user {user};");
+        assert!(problem.contains(&named) && !problem.contains("free space"), "{problem}");
+    };
+    expect_named(&folder, owner);
+    fs::remove_dir_all(&folder).unwrap();
+    expect_named(dir.path(), user);
 }
 
 /// The second process does not wait for a renewal, so the first looks paused to it.

@@ -10,7 +10,7 @@ use super::tests::{TWO, cluster, profile_of_n2};
 const PAGE: &str = include_str!("../../../../../docs/operate/troubleshooting.md");
 
 /// The files that word risks. Some of their messages need a disk or a network to occur.
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 12] = [
     include_str!("find.rs"),
     include_str!("../../cluster/driver/surplus.rs"),
     include_str!("../../cluster/driver/tick.rs"),
@@ -18,6 +18,7 @@ const SOURCES: [&str; 11] = [
     include_str!("../../../../internal/membership-machine/src/joining.rs"),
     include_str!("../../config/warnings.rs"),
     include_str!("../../persistence/control.rs"),
+    include_str!("../../persistence/folder.rs"),
     include_str!("../../persistence/mod.rs"),
     include_str!("../../../../internal/membership-machine/src/restore_progress.rs"),
     include_str!("../../persistence/writer.rs"),
