@@ -11,8 +11,11 @@ services:
         BUILD_IMAGE: "${BUILD_IMAGE:-rust:1-bookworm}"
         RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
     # Change the number here, and not with --scale: after a stop, the sessions may not return until as
-    # many containers run as before. So lower it while they run, and not as part of a deploy.
+    # many containers run as before. So after you lower it, and before the next deploy, run
+    # docker compose up -d --no-recreate
     deploy:
+      # Without this, podman-compose starts one container.
+      mode: replicated
       replicas: 3
     environment:
       REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"

@@ -184,7 +184,7 @@ impl Project<'_> {
         let file = fs::read_to_string(recipe("docker/compose.yaml"))?
             .replace(&format!("replicas: {REPLICAS}"), &format!("replicas: {size}"));
         fs::write(self.folder.path().join("compose.yaml"), file)?;
-        self.compose(&["up", "-d"])?;
+        self.compose(&["up", "-d", "--no-recreate"])?;
         self.wait_until_balanced(size).map(drop)
     }
 
