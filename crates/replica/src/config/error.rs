@@ -76,7 +76,13 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_unknown = matches!(self.fault, Fault::UnknownKey { nearest: None });
         match (self.key.as_str(), &self.value) {
+            (key, _) if is_unknown && key.starts_with("app.") => write!(
+                f,
+                "{}: {key} is not a key that this program reads from [app]; remove it",
+                self.value_source
+            ),
             ("", _) => write!(f, "{} {}", self.value_source, self.fault),
             (key, None) => write!(f, "{}: {key} {}", self.value_source, self.fault),
             (key, Some(value)) => {

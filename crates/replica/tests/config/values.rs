@@ -177,6 +177,10 @@ fn mistakes_in_the_app_section_are_reported_like_all_others() {
         "configuration: app.htpp is not a known key; did you mean http?"
     );
     assert_eq!(
+        app("[app]\nfoo = 1\n"),
+        "configuration: app.foo is not a key that this program reads from [app]; remove it"
+    );
+    assert_eq!(
         app("[app]\nhttp = \"x\"\nworkers = 1.5\n"),
         "configuration: app.workers = 1.5 must be a non-negative integer"
     );
