@@ -157,10 +157,20 @@ impl Process {
     }
 
     pub fn resident_bytes(&self) -> Result<u64> {
+        self.status_bytes("VmRSS:")
+    }
+
+    /// The most that [`resident_bytes`](Self::resident_bytes) has been since the start.
+    pub fn peak_resident_bytes(&self) -> Result<u64> {
+        self.status_bytes("VmHWM:")
+    }
+
+    fn status_bytes(&self, label: &str) -> Result<u64> {
         let status = std::fs::read_to_string(self.proc("status"))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(label));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB"));
-        let kib: u64 = kib.context("/proc/PID/status has no VmRSS")?.trim().parse()?;
+        let kib = kib.with_context(|| format!("/proc/PID/status has no {label}"))?;
+        let kib: u64 = kib.trim().parse()?;
         Ok(kib * 1024)
     }
 

@@ -308,7 +308,7 @@ fn value(key: usize) -> String {
     format!("{key:0VALUE_BYTES$}")
 }
 
-fn for_each_key(
+pub(super) fn for_each_key(
     address: SocketAddr,
     keys: usize,
     command: impl Fn(usize) -> Vec<u8>,

@@ -18,6 +18,7 @@ mod leave_redis;
 mod load_surge;
 mod load_test;
 mod measurements;
+mod memory_rule;
 mod mode_change;
 mod process_faults;
 mod recipes;
@@ -75,6 +76,9 @@ pub enum Scenario {
     Scale,
     /// Benchmark: the processor time, traffic and memory of an idle node of 3, 10, 20 and 30
     Sizing,
+    /// Nodes with the memory that the manual advises are filled with sessions, and then with keys;
+    /// one crashes and returns
+    MemoryRule,
     /// One of three nodes is cut off, receives 300 MB of new sessions, and returns
     MinorityLarge,
     /// Sessions are large, and the network loses 2 % or carries 400 kB/s
@@ -126,6 +130,7 @@ impl Scenario {
         let by_name = [
             Self::Flood,
             Self::Sizing,
+            Self::MemoryRule,
             Self::Nginx,
             Self::Haproxy,
             Self::Kubernetes,
@@ -183,6 +188,7 @@ impl Scenario {
             Self::FullStop => full_stop::full_stops(run),
             Self::Scale => scale::crashes(run),
             Self::Sizing => sizing::sizing(run),
+            Self::MemoryRule => memory_rule::memory_rule(run),
             Self::MinorityLarge => large_merge::large_merge(run),
             Self::LargeSessions => large_sessions::large_sessions(run),
             Self::DuplicateName => duplicate_name::duplicate_name(run),
@@ -272,6 +278,9 @@ pub struct Options {
     /// Memory limit of `flood` (limits.memory), in MiB
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     memory: u64,
+    /// Size of the values of a session or key in `memory-rule`
+    #[arg(long, value_name = "BYTES", default_value_t = 200)]
+    value_bytes: usize,
     /// Number of stops in `full-stop`
     #[arg(long, value_name = "N", default_value_t = 50)]
     full_stops: usize,
@@ -320,6 +329,8 @@ impl Settings {
             Scenario::Hostile => Self { backups: 2, sessions: 300, fault: fault(4), ..default },
             // The system counts processor time in steps of 10 ms.
             Scenario::Sizing => Self { sessions: 1_000, fault: fault(30), ..default },
+            // With the default values, the rule then gives more than its smallest container.
+            Scenario::MemoryRule => Self { sessions: 200_000, ..default },
             Scenario::MinorityLarge => Self { sessions: 5_000, ..default },
             Scenario::HotSession => Self { sessions: 300, fault: fault(10), ..default },
             // The previous release is built without optimisation.

@@ -36,11 +36,32 @@ impl UntouchedSessions {
         status: &StatusLine,
         user: impl Fn(usize) -> String + Sync,
     ) -> Result<Self> {
+        Self::log_in(cluster, count, status, |number| format!("user={}", user(number)))
+    }
+
+    /// Like [`create`](Self::create), with two more attributes that have `bytes` together.
+    pub(super) fn create_with_values(
+        cluster: &impl Nodes,
+        count: usize,
+        bytes: usize,
+        status: &StatusLine,
+    ) -> Result<Self> {
+        let value = "x".repeat(bytes / 2);
+        let query = |number| format!("user=c{number}&k1={value}&k2={value}");
+        Self::log_in(cluster, count, status, query)
+    }
+
+    fn log_in(
+        cluster: &impl Nodes,
+        count: usize,
+        status: &StatusLine,
+        query: impl Fn(usize) -> String + Sync,
+    ) -> Result<Self> {
         let jars = log_in_all(cluster, count, |number| {
             if number.is_multiple_of(STATUS_INTERVAL) {
                 status.step(&format!("{number} of {count} sessions created"));
             }
-            format!("user={}&k0={number}", user(number))
+            format!("{}&k0={number}", query(number))
         });
         jars.map(Self)
     }
