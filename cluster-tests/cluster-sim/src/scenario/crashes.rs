@@ -73,28 +73,36 @@ pub(super) fn writes_after_a_crash(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Users who bring only the cookie of "stay signed in" wait for their page, and stay signed in.
+/// Users who bring only the cookie of "stay signed in" wait for their page. They stay signed in, and
+/// keep their new session even if the node has only paused.
 pub(super) fn returning_users(cluster: &Cluster) -> Result<()> {
-    /// By then, a refresh token whose successor the browser has missed counts as stolen.
-    const AFTER_GRACE: Duration = Duration::from_secs(31);
     cluster.form(3)?;
     let mut users = new_browsers(0..USERS / 4);
     expect(cluster, &mut users, "/remember", (200, "ok"))?;
     for end in [End::Sigkill, End::PowerLoss] {
-        cluster.await_health(HEALS_WITHIN)?;
         let node = cluster.any_running();
         cluster.end(&[node], end)?;
-        sleep(SECOND / 10);
-        for _ in 0..2 {
-            for user in &mut users {
-                user.jar.close_browser();
-            }
-            expect(cluster, &mut users, "/count", (200, "0"))?;
-            sleep(AFTER_GRACE);
-        }
+        come_back(cluster, &mut users)?;
         cluster.start(node)?;
+        cluster.await_health(HEALS_WITHIN)?;
     }
-    Ok(())
+    let machine = cluster.process(cluster.any_running())?.machine;
+    std::thread::spawn(move || machine.pause(3 * SECOND));
+    come_back(cluster, &mut users)?;
+    come_back(cluster, &mut users)
+}
+
+/// All users restart their browsers and write to their new sessions.
+fn come_back(cluster: &Cluster, users: &mut [User]) -> Result<()> {
+    /// By then, a refresh token whose successor the browser has missed counts as stolen.
+    const AFTER_GRACE: Duration = Duration::from_secs(31);
+    sleep(SECOND / 10);
+    for user in users.iter_mut() {
+        user.jar.close_browser();
+    }
+    expect(cluster, users, "/incr", (200, "1"))?;
+    sleep(AFTER_GRACE);
+    expect(cluster, users, "/count", (200, "1"))
 }
 
 /// The cluster must recover without a leader.

@@ -3,7 +3,8 @@
 use std::mem::take;
 
 use protocol::UnavailableReason;
-use session::{EditError, EndReason, SessionId, SessionKey, VersionVector};
+use session::{EditError, EndReason, SessionId, SessionKey, UserName, VersionVector};
+use sha2::{Digest as _, Sha256};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
 use crate::limits::REFRESH_TRIES_MAX;
@@ -39,7 +40,7 @@ impl Session {
             }
             return;
         }
-        let Err(Failure { error, cause }) = self.resume_despite_crash(&token).await else { return };
+        let Err(Failure { error, cause }) = self.resume(&token).await else { return };
         let is_refused = matches!(error, Error::Refresh(_));
         let is_replaced = is_refused && self.was_just_replaced(key).await;
         let mut working = self.working();
@@ -85,22 +86,9 @@ impl Session {
             && repository.is_recently_replaced(key)
     }
 
-    /// If the owner that was to create the session has crashed, the next attempt finds the session
-    /// or asks another owner.
-    async fn resume_despite_crash(&self, token: &RefreshToken) -> Result<(), Failure<Error>> {
-        let arrived = self.repository().now();
-        for _ in 1..REFRESH_TRIES_MAX {
-            match self.resume(token).await {
-                Err(Failure { error: Error::Commit(CommitError::Unknown), .. })
-                    if self.repository().may_repeat(arrived) => {}
-                resumed => return resumed,
-            }
-        }
-        self.resume(token).await
-    }
-
     async fn resume(&self, token: &RefreshToken) -> Result<(), Failure<Error>> {
         let repository = self.repository();
+        let arrived = repository.now();
         let exchanged = repository.exchange(token.clone(), ExchangeStep::First).await?;
         {
             let cookie = &mut self.working().refresh_cookie;
@@ -108,13 +96,34 @@ impl Session {
             cookie.earlier_id.clone_from(&exchanged.earlier);
             cookie.change = CookieChange::Keep;
         }
+        let mut id = exchanged.id.clone();
+        for _ in 1..REFRESH_TRIES_MAX {
+            match self.join_or_start(&exchanged, &id).await {
+                // The owner that was to create the session has crashed or hangs.
+                Err(Failure { error: Error::Commit(CommitError::Unknown), .. })
+                    if repository.may_repeat(arrived) => {}
+                resumed => return resumed,
+            }
+            if self.join_session(&id).await {
+                return Ok(());
+            }
+            id = substitute_for(&id, &exchanged.refreshed.user);
+        }
+        self.join_or_start(&exchanged, &id).await
+    }
+
+    async fn join_or_start(
+        &self,
+        exchanged: &Exchanged,
+        id: &SessionId,
+    ) -> Result<(), Failure<Error>> {
+        let repository = self.repository();
         // A parallel request may have started the session.
-        let id = &exchanged.id;
         if self.join_session(id).await {
             return Ok(());
         }
         if !matches!(repository.load(id.key(), None).await, Ok(Loaded::Ended(_))) {
-            match self.start_session(&exchanged, id.clone()).await {
+            match self.start_session(exchanged, id.clone()).await {
                 Err(Failure {
                     error: Error::Commit(CommitError::Refused(EditError::Changed(_))),
                     ..
@@ -127,7 +136,7 @@ impl Session {
         }
         // That session was renewed or has expired since.
         let fresh_id = repository.generate_id(Some(&exchanged.refreshed.user));
-        self.start_session(&exchanged, fresh_id).await
+        self.start_session(exchanged, fresh_id).await
     }
 
     async fn start_session(
@@ -202,4 +211,13 @@ impl Session {
             Err(error) => tracing::debug!("a browser keeps its refresh token: {error}"),
         }
     }
+}
+
+/// The id for the next attempt, on which parallel requests agree. An owner that hangs may still
+/// create the session `id`, and two creations of one id would end it.
+// Rule refresh-outlasts-owner (F5).
+fn substitute_for(id: &SessionId, user: &UserName) -> SessionId {
+    let hash =
+        Sha256::new().chain_update("substitute for ").chain_update(id.to_cookie()).finalize();
+    SessionId::from_random(hash.into()).with_prefix(user.key().prefix())
 }
