@@ -46,6 +46,10 @@ impl Session {
     /// sign-out is always retried.
     pub async fn save(&self) -> Result<AckReport> {
         let committed = self.commit(Scope::All).await;
+        if committed.is_err() {
+            // The application will not store the new credentials, so the old stamp stays right.
+            self.working().plan.changed_stamp = None;
+        }
         let report = committed.map_err(|failure| self.note_cause(failure))?.unwrap_or_default();
         let loaded = self.reload().await;
         let mut working = self.working();

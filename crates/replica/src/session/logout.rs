@@ -12,10 +12,13 @@ impl Session {
     /// Ends the session, and all that could sign the visitor in again.
     pub(super) async fn log_out(&self) -> Result<Option<AckReport>, Failure> {
         let reason = self.working().plan.end_reason();
-        if reason == EndReason::Forced && self.is_replaced().await {
-            // A parallel request may have changed the stamp, so the browser must keep its new
-            // cookies. If the new session has a wrong stamp too, its own check ends it.
-            self.working().give_way_to_successor(self.repository().now());
+        if reason == EndReason::Forced
+            && self.working().plan.end_others_of.is_none()
+            && let Some(earlier) = self.earlier_end().await
+        {
+            // The browser may have newer cookies, from a change of the stamp or a new login. If
+            // their session has a wrong stamp too, its own check ends it.
+            self.working().give_way(earlier, self.repository().now());
             return Ok(None);
         }
         self.working().done.has_signed_out = true;
@@ -36,7 +39,7 @@ impl Session {
         context: VersionVector,
     ) -> Result<AckReport, Failure> {
         // The end would hide a renewal, so ask first.
-        let is_replaced = self.is_replaced().await;
+        let is_replaced = self.earlier_end().await == Some(EndReason::Rotated);
         let reason = self.working().plan.end_reason();
         let report = self.repository().end(key, context, reason).await?;
         let mut working = self.working();
@@ -45,17 +48,14 @@ impl Session {
         Ok(report.unwrap_or_default())
     }
 
-    /// True if a parallel request has replaced the signed-in session since this one opened it.
-    async fn is_replaced(&self) -> bool {
+    /// Why the signed-in session has ended since this request opened it, if it has.
+    async fn earlier_end(&self) -> Option<EndReason> {
         let key = {
             let working = self.working();
-            match working.found.key() {
-                Some(key) if working.stored_user().is_some() => key,
-                Some(_) | None => return false,
-            }
+            working.stored_user()?;
+            working.found.key()?
         };
-        let end = self.repository().driver.tombstone(key).await;
-        end.is_some_and(|end| end.reason == EndReason::Rotated)
+        Some(self.repository().driver.tombstone(key).await?.reason)
     }
 
     /// Starts to end the session of a login whose response has failed after its headers.

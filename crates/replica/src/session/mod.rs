@@ -244,7 +244,7 @@ impl Session {
     }
 
     /// Discards all uncommitted changes of this request, including a sign-in or sign-out. Reads
-    /// then see the session as it was before.
+    /// then see the session as it was before. A failed [`check_stamp`](Self::check_stamp) holds.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -261,7 +261,12 @@ impl Session {
     /// # Ok(()) }
     /// ```
     pub fn discard(&self) {
-        self.working().discard();
+        let mut working = self.working();
+        let is_outdated = working.plan.is_outdated && working.plan.step.signs_out();
+        working.discard();
+        if is_outdated {
+            working.sign_out_outdated();
+        }
     }
 
     /// Discards what a response with status 500 would discard: all uncommitted changes except

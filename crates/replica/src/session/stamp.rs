@@ -87,8 +87,7 @@ impl Session {
         if StampDigest::stored_in(&working.data) == Some(present) {
             return Ok(());
         }
-        working.sign_out();
-        working.plan.is_outdated = true;
+        working.sign_out_outdated();
         drop(working);
         self.sign_out_if_answered();
         Err(Error::NotSignedIn)
@@ -118,7 +117,8 @@ impl Session {
     ///
     /// **[Save](Self::save) before you update your database.** Otherwise a request from another tab
     /// could find the new stamp in the database and the old one in the session, and sign this device
-    /// out. If the update fails, this device is signed out, and the old password still works.
+    /// out. If the save or the update fails, the old password still works, but the user may have
+    /// to sign in again. So may a user who submits the form twice at once.
     ///
     /// This device stays signed in with a fresh id, its attributes, its timeouts and its choice of
     /// "stay signed in". The other devices lose their sessions and refresh tokens. The streams of
@@ -126,6 +126,9 @@ impl Session {
     ///
     /// Like [`sign_out_others`](Self::sign_out_others), it takes effect at the commit, whatever the
     /// status of the response. It does nothing unless a user is signed in.
+    ///
+    /// Call it in the user's own request, before the response begins: the browser must learn the
+    /// fresh id. An admin tool calls [`end_all`](crate::Replica::end_all) instead.
     pub fn change_stamp(&self, stamp: impl AsRef<[u8]>) {
         self.working().change_stamp(StampDigest::new(stamp.as_ref()));
         self.sign_out_if_answered();

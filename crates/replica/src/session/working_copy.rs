@@ -279,6 +279,12 @@ impl WorkingCopy {
         self.plan.is_outdated = false;
     }
 
+    /// Ends the session because its login has a wrong stamp.
+    pub(super) fn sign_out_outdated(&mut self) {
+        self.sign_out();
+        self.plan.is_outdated = true;
+    }
+
     /// The id that the client will have in its next request, for a form that depends on it.
     pub(super) fn next_id(
         &mut self,

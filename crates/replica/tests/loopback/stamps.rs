@@ -109,14 +109,15 @@ async fn a_session_in_a_header_keeps_and_changes_its_stamp() {
     let layer = SessionLayer::new(&node).session_header(HeaderName::from_static("x-session"));
     let app = routes().layer(layer);
     let mut value = String::new();
-    for path in ["/login/one", "/timeout", "/check/one", "/change/two", "/check/two", "/check/one"]
+    for path in
+        ["/login/one", "/timeout", "/check/one", "/change/two", "/check/two", "/check/other"]
     {
         let request = request("GET", path, &[("x-session", &value)]);
         let answer = Browser::default().send(&app, request).await;
         if let Some(new) = answer.headers().get("x-session") {
             value = new.to_str().unwrap().to_owned();
         }
-        assert_eq!(answer.status().is_success(), !value.is_empty(), "{path}");
+        assert_eq!(answer.status().is_success(), path != "/check/other", "{path}");
     }
     assert_eq!(value, "");
 }
@@ -164,7 +165,11 @@ async fn a_failed_check_is_no_logout_and_holds_whatever_the_response() {
         StatusCode::INTERNAL_SERVER_ERROR
     };
     let late = async |request| streamed(request, |it| format!("{:?}", it.check_stamp("two")));
-    let ignores = async |session: Session| drop(session.check_stamp("two"));
+    let ignores = async |session: Session| {
+        drop(session.check_stamp("two"));
+        session.discard();
+        assert!(!session.is_signed_in());
+    };
     let mut events = node.events();
     for checks in [page(&node, fails), page(&node, late), page(&node, ignores)] {
         visited(&app(&node), "/remember/one").await.get(&checks, "/").await;
@@ -293,13 +298,32 @@ async fn a_change_outlasts_a_failed_request_unless_it_belongs_to_a_sign_in() {
     }
 }
 
+/// The application has seen the error, so its database keeps the old credentials.
+#[tokio::test]
+async fn a_change_whose_save_fails_leaves_the_old_stamp() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    let mut ada = visited(&app, "/remember/one").await;
+    let (other_tab, other_app) = (ada.clone(), app.clone());
+    let fails = async move |session: Session| {
+        session.set(Register::<u8>::new("count"), 1)?;
+        other_tab.clone().ok(&other_app, "/incr").await;
+        session.change_stamp("two");
+        session.save().await.map(drop)
+    };
+    ada.expect(&page(&node, fails), "/", StatusCode::CONFLICT).await;
+    ada.ok(&app, "/check/one").await;
+    closed(&ada).ok(&app, "/check/one").await;
+}
+
 /// The other tab has opened the old session before the change, and reads the database after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_check_in_another_tab_does_not_undo_a_change() {
+async fn a_slow_check_in_another_tab_undoes_neither_a_change_nor_a_new_login() {
     for mode in MODES {
         let cluster = Cluster::agreed(3, mode).await;
         let apps = apps(&cluster);
-        for node in cluster.nodes() {
+        let changes = [&["/change/two"][..], &["/check/two", "/remember/two"]];
+        for (node, paths) in cluster.nodes().flat_map(|node| changes.map(|paths| (node, paths))) {
             let steps = Arc::new(Barrier::new(2));
             let tab_steps = steps.clone();
             let slow_check = async move |session: Session| {
@@ -310,12 +334,12 @@ async fn a_slow_check_in_another_tab_does_not_undo_a_change() {
             let mut ada = visited(&apps[0], "/remember/one").await;
             let tab = ada.spawn(&page(node, slow_check), "/");
             steps.wait().await;
-            let mut quick_tab = ada.clone();
-            ada.ok(&apps[0], "/change/two").await;
-            steps.wait().await;
-            for answer in [tab.await.unwrap(), quick_tab.get(&app(node), "/check/two").await] {
-                assert_eq!((answer.status(), set_cookies(&answer)), (StatusCode::UNAUTHORIZED, 0));
+            for path in paths {
+                ada.get(&apps[0], path).await;
             }
+            steps.wait().await;
+            let answer = tab.await.unwrap();
+            assert_eq!((answer.status(), set_cookies(&answer)), (StatusCode::UNAUTHORIZED, 0));
             ada.ok(&apps[1], "/check/two").await;
             closed(&ada).ok(&apps[2], "/check/two").await;
         }

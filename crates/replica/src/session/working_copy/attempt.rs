@@ -159,11 +159,11 @@ impl WorkingCopy {
         self.done.is_client_id_stale = true;
     }
 
-    /// Gives up the plan, because a parallel request has replaced the session. The response leaves
-    /// the client's id alone.
-    pub(crate) fn give_way_to_successor(&mut self, now: Time) {
+    /// Gives up the plan, because the session has ended elsewhere. The response leaves the client's
+    /// id alone.
+    pub(crate) fn give_way(&mut self, reason: EndReason, now: Time) {
         self.discard();
-        self.note_ended_elsewhere(EndReason::Rotated, now);
+        self.note_ended_elsewhere(reason, now);
         self.done.is_client_id_stale = false;
     }
 
