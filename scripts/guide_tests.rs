@@ -245,7 +245,7 @@ async fn devices_are_listed_and_signed_out() {
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 3);
     assert!(manage_devices_1::sign_out_device(&node, "ada", phone).await.unwrap());
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 2);
-    ada.get(&page(&node, manage_devices_1::after_password_change), "/").await;
+    ada.get(&page(&node, manage_devices_1::sign_out_other_devices), "/").await;
     assert_eq!(ada.get(&list, "/").await.body().lines().count(), 1);
     manage_devices_1::ban(&node, "ada").await.unwrap();
     assert!(!is_signed_in(&mut ada, &node).await);

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use axum::extract::{Form, State};
-use axum::http::{HeaderMap, header::USER_AGENT};
+use axum::http::{HeaderMap, StatusCode, header::USER_AGENT};
 use axum::response::{Html, IntoResponse, Redirect};
 use axum::{Router, routing::get, routing::post};
 use replica::{
@@ -68,11 +68,15 @@ async fn end(
     AuthUser(user): AuthUser,
     State(replica): State<Replica>,
     Csrf(Form(device)): Csrf<Form<Device>>,
-) -> replica::Result<Redirect> {
-    if let Ok(handle) = device.handle.parse() {
-        replica.end_one(user.as_str(), handle).await?;
+) -> axum::response::Result<Redirect> {
+    if let Ok(handle) = device.handle.parse()
+        && replica.end_one(user.as_str(), handle).await?
+    {
+        return Ok(Redirect::to("/"));
     }
-    Ok(Redirect::to("/"))
+    // The device may have a new session, with another handle.
+    let page = Html("The list has changed, so nothing was signed out. <a href=/>Try again</a>");
+    Err((StatusCode::CONFLICT, page).into())
 }
 
 async fn end_others(session: Session, _: Csrf) -> Redirect {

@@ -109,7 +109,8 @@ fn the_devices_example_signs_other_devices_out() {
     // The latest device comes first.
     let (_, rest) = first.split_once("name=handle value=").unwrap();
     let (handle, _) = rest.split_once('>').unwrap();
-    laptop.post(address, "/end", format!("csrf={}&handle={handle}", csrf(&first))).unwrap();
+    let form = format!("csrf={}&handle={handle}", csrf(&first));
+    assert_eq!([(); 2].map(|()| laptop.post(address, "/end", &form).unwrap().status), [303, 409]);
     assert!(leads_to_login(&page(&mut tablet)));
     assert!(page(&mut phone).body.contains("phone (this one)"));
     laptop.post(address, "/others", format!("csrf={}", csrf(&first))).unwrap();

@@ -59,6 +59,9 @@ impl Replica {
     /// as they appear. The user can sign in again at once, but not in a request whose own session
     /// has ended with the others: use [`Session::sign_out_others`] there.
     ///
+    /// Call it in your service. A node that a separate tool starts may be in a cluster of its own,
+    /// and then ends nothing; such a tool runs `replica-node sessions end` instead.
+    ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of). If the error is
     /// [`CommitError::Unknown`](crate::CommitError::Unknown), the sessions may have ended. In any
@@ -74,6 +77,10 @@ impl Replica {
     /// Ends one session of a user, on all nodes; false if the user has no such session.
     ///
     /// See the example of [`sessions_of`](Self::sessions_of).
+    ///
+    /// **After `false`, the device may still be signed in under another handle:** since the list was
+    /// made, its session may have been renewed, or have expired beside a refresh token. Show the
+    /// user a fresh list.
     ///
     /// # Errors
     /// As for [`end_all`](Self::end_all).
@@ -95,7 +102,7 @@ impl Replica {
         Ok(false)
     }
 
-    /// Opens another session of a user, for example to change a role in it at once. `None` if the
+    /// Opens another session of a user, for example to change a role in it. `None` if the
     /// user has no such session.
     ///
     /// ```

@@ -13,7 +13,7 @@ use crate::session::key::{Codec as _, Json};
 use crate::session::time::system_time;
 
 /// Names a session without giving access to it. A page may contain it, for example in a form that
-/// signs out another device.
+/// signs out another device. A device gets another handle with each new session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionHandle(pub(crate) SessionKey);
 
@@ -52,7 +52,7 @@ pub struct SessionSummary {
     /// [`Replica::open_one`](crate::Replica::open_one). Equal to
     /// [`Session::handle`](crate::Session::handle) for the current session.
     pub handle: SessionHandle,
-    /// When the user signed in.
+    /// When this session began: at a sign-in, a renewal, or a return by "stay signed in".
     pub created: SystemTime,
     /// When a request last used the session, accurate to a twentieth of the idle timeout.
     pub last_access: SystemTime,
