@@ -8,12 +8,15 @@ FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked
-RUN mkdir /sessions
+RUN mkdir /empty
 
 FROM ${RUN_IMAGE}
 COPY --from=build /src/target/release/my-service /usr/local/bin/my-service
-# Docker gives a new volume the owner of this folder. Without the folder, only root could write there.
-COPY --from=build --chown=65532:65532 /sessions /var/lib/sessions
+# The certificate authorities, for requests over HTTPS. The slim image has none.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+# Docker gives a new volume the owner of its folder. Without the folder, only root could write there.
+COPY --from=build --chown=65532:65532 /empty /var/lib/sessions
+COPY --from=build --chown=65532:65532 /empty /var/lib/data
 USER 65532:65532
 EXPOSE 8080 7001/udp
 # Without a shell, which would keep SIGTERM from the service.

@@ -23,10 +23,12 @@ services:
       REPLICA__CLUSTER__SEEDS: &nodes "${COMPOSE_PROJECT_NAME:-app}-nodes"
       # A deploy stops all containers at once, so without this it would sign everybody out.
       REPLICA__PERSISTENCE__DIR: /var/lib/sessions
+      # For the site with accounts. Replace or remove it, with the volume `data`.
+      DATABASE_URL: "sqlite:/var/lib/data/users.db?mode=rwc"
       # Only to try it without HTTPS.
       #REPLICA__SESSION__COOKIE__SECURE: "false"
-    # Each container locks a folder of its own in this volume.
-    volumes: ["sessions:/var/lib/sessions"]
+    # Each container locks a folder of its own in `sessions`.
+    volumes: ["sessions:/var/lib/sessions", "data:/var/lib/data"]
     # Keep this entry if you add the network of a proxy.
     networks:
       default:
@@ -52,3 +54,4 @@ services:
 
 volumes:
   sessions:
+  data:

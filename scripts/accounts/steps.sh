@@ -3,7 +3,7 @@
 
 site_with_accounts() {
     echo "== the site with accounts"
-    unset "${!REPLICA__@}"
+    unset "${!REPLICA__@}" DATABASE_URL
     new_project accounts
     add_dependencies docs/use/accounts.md "cargo add sqlx"
     add_dependencies docs/use/how-to.md "--features testing"

@@ -153,6 +153,8 @@ impl Project<'_> {
         // Only the image for the build gets the program.
         let tools = context.path().join("tools");
         write_script(&tools.join("bin/cargo"), CARGO)?;
+        fs::create_dir_all(tools.join("etc/ssl/certs"))?;
+        fs::write(tools.join("etc/ssl/certs/ca-certificates.crt"), "")?;
         fs::rename(root.join("my-service"), tools.join("my-service"))?;
         let stages = "FROM scratch AS run\nLABEL replica.compose=yes\nCOPY root /\n\
                       FROM run AS build\nCOPY tools /\n";
