@@ -5,7 +5,7 @@ use axum::Router;
 use axum::response::sse::{Event, Sse};
 use axum::routing::{get, post};
 use futures_util::{Stream, stream};
-use replica::{Register, Session};
+use replica::{AuthUser, Register, Session};
 
 use crate::error::Result;
 use crate::user::User;
@@ -32,7 +32,7 @@ async fn submit(session: Session, token: String) -> Result<()> {
     Ok(())
 }
 
-async fn greeting(user: Option<User>) -> &'static str {
+async fn greeting(user: Option<AuthUser>) -> &'static str {
     if user.is_some() { "user" } else { "guest" }
 }
 

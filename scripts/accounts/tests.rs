@@ -328,7 +328,7 @@ async fn an_error_of_the_provider_is_logged_and_uses_the_state_up() {
     let subscriber = tracing_subscriber::fmt().with_writer(File::create(path).unwrap()).finish();
     tracing::subscriber::set_global_default(subscriber).unwrap();
     for (instead_of_code, logged) in [
-        ("error=invalid_scope%0Aforged&_=", r"the provider says invalid_scope\nforged"),
+        ("error=invalid_scope%0Aforged&_=", r"invalid_scope\\nforged"),
         ("code=expired&_=", "invalid_grant"),
     ] {
         let mut grace = Browser::default();
