@@ -38,7 +38,7 @@ install_from_debian() {
     command -v docker >/dev/null || packages+=(docker.io)
     command -v docker-compose >/dev/null || docker compose version >/dev/null 2>&1 ||
         packages+=(docker-compose)
-    # Installs the README's Flask.
+    # Installs the manual's Flask.
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     # A page without any font is drawn as boxes, and a screenshot of it shows nothing.
     [[ -d /usr/share/fonts/truetype ]] || packages+=(fonts-dejavu-core)

@@ -312,10 +312,10 @@ flask_beside_a_node() {
     echo "== Flask"
     mkdir "$work/python"
     pushd "$work/python" >/dev/null
-    block README.md 'import Flask' >app.py
+    block docs/use/other-languages.md 'import Flask' >app.py
     # One line after another, because the last two do not end.
     local commands processes=()
-    mapfile -t commands <<<"$(block README.md 'flask run')"
+    mapfile -t commands <<<"$(block docs/use/other-languages.md 'flask run')"
     bash -c "${commands[0]}" >"$work/pip.log" 2>&1
     for command in "${commands[@]:1}"; do
         PATH="$work/bin:$programs:$PATH" REPLICA__APP__HTTP=127.0.0.1:${ports}7 \

@@ -2,7 +2,7 @@
 # images.sh NODE_PROGRAM: makes the images of the scenarios from files of the host, and imports them
 # into each machine of cluster.sh. FLASK_PACKAGES names a folder with the packages of requirements.txt.
 set -euo pipefail
-readme=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../README.md")
+page=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../docs/use/other-languages.md")
 readonly NODE_PROGRAM=$1 PYTHON=/usr/bin/python3
 cd "$CLUSTER_TESTS_KUBERNETES"
 
@@ -75,7 +75,7 @@ cp -a "$FLASK_PACKAGES" flask/app
 mapfile -t modules < <(find flask -name '*.so')
 copy_libraries flask "${modules[@]}"
 mkdir --mode=1777 flask/tmp
-awk '/^```$/ {is_python = 0} is_python; /^```python$/ {is_python = 1}' "$readme" >flask/app/app.py
+awk 'is_python && /^```$/ {exit} is_python; /^```python$/ {is_python = 1}' "$page" >flask/app/app.py
 # gunicorn opens its port first, and a large application then takes some seconds to import.
 printf '%s\n' 'import time' 'time.sleep(4)' 'import forgotten_dependency' >flask/app/broken.py
 pack_layer flask
