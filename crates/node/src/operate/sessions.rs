@@ -238,7 +238,7 @@ fn explanation(session: &Value) -> Vec<String> {
         lines.push("  token      belongs to another session, or to another secret".to_owned());
     }
     if session["has_lost_writes"] == true {
-        lines.push("  writes     some were lost in a crash".to_owned());
+        lines.push("  writes     some are missing: their node crashed or is cut off".to_owned());
     }
     for node in items(&session["nodes"]) {
         let error = node["error"].as_str().map(|error| format!(" ({error})")).unwrap_or_default();

@@ -35,7 +35,8 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// With the [version token](Session::token), the job reads no older data than the handler did.
+    /// With the [version token](Session::token), the job reads no older data than the handler did,
+    /// unless a write is only on nodes that have crashed or are cut off.
     /// If the session does not exist any more, the first edit creates a new one.
     ///
     /// # Errors

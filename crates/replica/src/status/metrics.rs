@@ -219,7 +219,8 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_writes_lost_total",
-        "Writes that succeeded but were later lost, because all nodes that had them crashed. \
+        "Writes that succeeded but were missing later, because all nodes that had them crashed or \
+         were cut off. A node that was cut off brings its writes back. \
          `replication.ack` sets how many nodes a write waits for.",
         One(|status| status.counters["writes_lost"] as f64),
     ),
