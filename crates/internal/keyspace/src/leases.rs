@@ -9,6 +9,7 @@
 //!   [`LEASE_MS`] (3 s) after its creation or last renewal. The node that has created it is its *holder*.
 //! - The holder *shares* the lease: it gives a *turn* to one of its scripts after the other, as long as
 //!   [`may_share`](Keyspace::may_share) allows. It ends the lease then, or when no script is left.
+//!   Even if no other node waits, it ends a lease after 100 ms to 1 s, and creates the next.
 //! - A waiting node *signs* each lease that it finds: it inserts the time at which its script arrived.
 //!   A signed lease is *wanted*, and the node with the earliest signature is *next*.
 //! - A holder that ends its lease for other nodes *yields*. Like any node that is not next, it leaves

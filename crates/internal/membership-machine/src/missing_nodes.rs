@@ -10,7 +10,8 @@
 //! A member has *failed* if it is gone from the view although it was not leaving. A failed member
 //! is
 //!
-//! - *listed* while the seeds resolve to an address at which it was the last member to answer;
+//! - *listed* while the seeds resolve to an address at which it was the last member to answer. When
+//!   DNS drops that address, this node forgets which member has answered there;
 //! - *replaced* once the cluster has had as many members again as before the failure, not counting
 //!   members that were then joining or leaving;
 //! - *missing* while it is listed, even if it is replaced. If it is neither listed nor replaced, it

@@ -38,6 +38,8 @@
 //!
 //! A view is *redundant* if each logout was on two disks. If it had three members or more, and all
 //! but one are back from a stop in that view, they give the last log up after `SPARE_WAIT_MS`.
+//! With `persistence.without_all_logs = "restore"`, they give up any missing log after `wait_ms`.
+//! An operator can do so at any time. Both can undo the logouts that only that log has.
 //!
 //! ## Requests in the meantime
 //!
