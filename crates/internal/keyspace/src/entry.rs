@@ -12,6 +12,7 @@
 //! 1. `dead`, if it was created before the expiry of a marker, even of a marker that has expired.
 //! 2. `dead`, if it has expired. Each record has an expiry of its own, but the latest string takes all
 //!    strings with it that were created before its expiry, and all older records of other kinds.
+//!    The records of a hash end together, at the latest expiry that any of them was given.
 //! 3. `empty`, if it is a hash without fields, or a set or sorted set without members.
 //! 4. `live`, if it has the kind of the newest record that is left; otherwise `dead`.
 //!
@@ -51,8 +52,9 @@ pub(crate) struct Entry {
     /// Hashes without fields and sets without members. An addition may be on its way to them.
     pub(crate) empty: Vec<Record>,
     /// Records that do not count, and that the next write ends. Until then, a record that only a
-    /// newer hash or set hides counts again if the newer records expire. The latest string and then
-    /// the expired markers come last: they must outlast the records that they hide.
+    /// newer hash or set hides counts again if the newer records expire. The hash that expires
+    /// last, the latest string and the expired markers come last, in this order: they must outlast the
+    /// records that they hide.
     pub(crate) dead: Vec<Record>,
     /// True if the name is final and was deleted.
     pub(crate) is_write_blocked: bool,
@@ -77,6 +79,7 @@ impl Entry {
             Some(string) => (Some(string.data.header.created), string.end()),
             None => (None, NEVER),
         };
+        let last_hash = hash_expiring_last(&records).map(|it| (it.id, it.created()..it.end()));
         let mut entry = Self { is_write_blocked: now < blocked_until, now, ..Self::default() };
         for record in records {
             // An earlier value must not appear again when the string that replaced it expires. A
@@ -86,7 +89,16 @@ impl Entry {
                 Role::Data(_) => Some(record.data.header.created) < string_created,
                 Role::Marker => false,
             };
-            let is_expired = record.end() <= now || (shares_string_end && string_end <= now);
+            let mut end = record.end();
+            // If the lives of two records do not overlap, the newer record has begun the key anew.
+            if let Some((_, life)) = &last_hash
+                && record.role == Role::Data(Kind::Hash)
+                && record.created() < life.end
+                && life.start < end
+            {
+                end = life.end;
+            }
+            let is_expired = end <= now || (shares_string_end && string_end <= now);
             let is_empty = record::is_empty(&record.data, record.role);
             match record.role {
                 Role::Marker if !is_expired => {}
@@ -104,7 +116,8 @@ impl Entry {
             }
         }
         entry.dead.sort_by_key(|it| {
-            (it.role == Role::Marker, Some(it.data.header.created) == string_created)
+            let is_last_hash = last_hash.as_ref().is_some_and(|(id, _)| *id == it.id);
+            (it.role == Role::Marker, Some(it.data.header.created) == string_created, is_last_hash)
         });
         entry.has_expired &= entry.live.is_empty();
         if let Some(latest) = latest_string(&entry.live)
@@ -138,9 +151,10 @@ impl Entry {
         if self.kind().is_none_or(|it| it == kind) { Ok(()) } else { Err(KeyspaceError::WrongType) }
     }
 
-    /// The `live` record whose expiry the key reports: the latest string, or else the newest record.
+    /// The `live` record whose expiry the key reports: the latest string, the hash that expires
+    /// last, or else the newest record.
     pub(crate) fn leading(&self) -> Option<&Record> {
-        latest_string(&self.live).or_else(|| self.live.first())
+        latest_string(&self.live).or_else(|| hash_expiring_last(&self.live)).or(self.live.first())
     }
 
     /// The record whose counters take an addition to this register. For a field, that record must
@@ -151,7 +165,7 @@ impl Entry {
         {
             return Some(holder);
         }
-        self.leading()
+        latest_string(&self.live).or(self.live.first())
     }
 
     /// The expiry that the key was given.
@@ -216,6 +230,14 @@ impl Entry {
 fn latest_string(records: &[Record]) -> Option<&Record> {
     let strings = records.iter().filter(|it| it.role == Role::Data(Kind::String));
     strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))
+}
+
+/// Of the records with fields and an expiry, the one that expires last. A record without an expiry
+/// does not count, because its creator has only written fields, which keeps the expiry of a key.
+fn hash_expiring_last(records: &[Record]) -> Option<&Record> {
+    let hashes = records.iter().filter(|it| it.role == Role::Data(Kind::Hash));
+    let expiring = hashes.filter(|it| it.expiry() != NEVER && !record::is_empty(&it.data, it.role));
+    expiring.max_by_key(|it| it.expiry())
 }
 
 #[cfg(test)]

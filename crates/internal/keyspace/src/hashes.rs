@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use session::{AttributeName, Edit, Time};
+use session::{AttributeName, Edit};
 
 use crate::claims::WithoutTurn;
 use crate::counters::Counters;
@@ -108,7 +108,7 @@ impl<H: Host> Keyspace<H> {
         if added_bytes <= freed_bytes {
             return Ok(());
         }
-        let held: usize = entry.live.iter().map(|it| it.data.size_bytes()).sum();
+        let held = entry.bytes().saturating_sub(replaced_bytes(entry, registers));
         self.check_bytes(held + added_bytes - freed_bytes)
     }
 
@@ -125,7 +125,7 @@ impl<H: Host> Keyspace<H> {
                 entry.expect(Kind::Hash)?;
             }
             for older in entry.live.iter().skip(1) {
-                Box::pin(self.replace_in_older(older, writes, entry.expiry())).await?;
+                Box::pin(self.replace_counts(older, writes)).await?;
             }
             let record = entry.live.first();
             let counters = Counters::of(record.or_else(|| entry.reusable(Kind::Hash)));
@@ -138,15 +138,14 @@ impl<H: Host> Keyspace<H> {
         Ok(Attempt::Written)
     }
 
-    /// Writes a field to an older record too if that record has counters for it, or would show the
-    /// old value after `expiry`, when the newest record expires. The same commit clears the counters,
-    /// so no read adds them to the new value.
-    async fn replace_in_older(&self, older: &Record, writes: &[Edit], expiry: Time) -> Result<()> {
+    /// Writes the fields that have counters in an older record to that record too. The same commit
+    /// clears these counters, so no read adds them to the new value.
+    async fn replace_counts(&self, older: &Record, writes: &[Edit]) -> Result<()> {
         let counters = Counters::of([older]);
         let mut edits = Vec::new();
         for write in writes {
             let clearing = counters.clear(write.name());
-            if !clearing.is_empty() || (older.expiry() > expiry && older.holds(write.name())) {
+            if !clearing.is_empty() {
                 edits.extend(clearing);
                 edits.push(write.clone());
             }
@@ -172,9 +171,17 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
+            left.retain(|name, content| read_field(name, content).is_some());
+            // A record that loses its last field no longer gives the others their expiry.
+            if !left.is_empty()
+                && let Some(leading) = entry.leading()
+                && !left.keys().any(|name| leading.holds(name))
+                && entry.live.iter().any(|it| it.expiry() != leading.expiry())
+            {
+                Box::pin(self.write_expiry_time(&entry, leading.expiry())).await?;
+            }
             self.remove_fields(&entry, &removed).await?;
-            let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
-            if entry.exists() && !has_field {
+            if entry.exists() && left.is_empty() {
                 self.expect_expiry(key, NEVER);
                 self.announce("del", key);
             }
@@ -202,6 +209,16 @@ impl<H: Host> Keyspace<H> {
         }
         Ok(())
     }
+}
+
+/// The size of the values that later writes to other records have replaced. No client can see them.
+fn replaced_bytes(entry: &Entry, registers: &Registers<'_>) -> usize {
+    if entry.live.len() < 2 {
+        return 0;
+    }
+    let stored = entry.live.iter().flat_map(|record| record.data.registers());
+    let stored_bytes: usize = stored.map(|(_, content)| content.len()).sum();
+    stored_bytes.saturating_sub(registers.values().map(|content| content.len()).sum())
 }
 
 #[cfg(test)]

@@ -265,7 +265,9 @@ impl<H: Host> Keyspace<H> {
             self.create(new).await?;
             return Ok(Attempt::Written);
         };
-        if record.expiry() != expiry {
+        // The records of a hash share their expiry, and a copy of it could undo a concurrent `EXPIRE`.
+        let shares_expiry = entry.kind() == Some(Kind::Hash);
+        if !shares_expiry && record.expiry() != expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).

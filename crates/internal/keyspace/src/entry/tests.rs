@@ -46,6 +46,10 @@ fn set(created_ms: u64, member: &str) -> Record {
     record(Role::Data(Kind::Set), created_ms, NEVER, &[Edit::Insert(MEMBERS, member.into())])
 }
 
+fn hash(created_ms: u64, expiry: Time, field: &[u8]) -> Record {
+    record(Role::Data(Kind::Hash), created_ms, expiry, &[write_field(field, b"1")])
+}
+
 fn at(ms: u64, records: &[&Record]) -> Entry {
     Entry::new(records.iter().copied().cloned().collect(), Time(ms))
 }
@@ -109,6 +113,29 @@ fn hashes_merge_by_field_and_hide_an_older_kind() {
     let fields: Vec<_> = registers.iter().filter_map(|(name, it)| read_field(name, it)).collect();
     assert_eq!(fields, [(&b""[..], &b"3"[..]), (b"a", b"4"), (&long, b"2")]);
     assert_eq!((entry.dead.len(), entry.string()), (1, Err(KeyspaceError::WrongType)));
+}
+
+#[test]
+fn half_a_purge_shows_no_part_of_an_expired_hash() {
+    let mut left = at(100, &[&hash(10, NEVER, b"a"), &hash(20, Time(100), b"b")]).dead;
+    left.remove(0);
+    assert!(!Entry::new(left, Time(100)).exists());
+}
+
+#[test]
+fn an_expired_hash_that_arrives_late_is_no_part_of_the_next_one() {
+    let expired = hash(10, Time(100), b"a");
+    for expiry in [NEVER, Time(300)] {
+        let entry = at(200, &[&expired, &hash(100, expiry, b"b")]);
+        assert_eq!((entry.live.len(), entry.expiry()), (1, expiry));
+    }
+}
+
+#[test]
+fn a_hash_without_fields_gives_no_expiry() {
+    let emptied =
+        written(hash(20, Time(100), b"b"), 30, &[Edit::Remove(record::field_register(b"b"))]);
+    assert!(at(100, &[&hash(10, NEVER, b"a"), &emptied]).exists());
 }
 
 #[test]

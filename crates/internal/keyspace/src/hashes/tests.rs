@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use super::*;
-use crate::counters;
 use crate::test_host::{Keyspace, TestHost};
+use crate::{ExpireIf, Expiry, Ttl, counters};
 
 const KEY: Key<'_> = Key { database: 0, name: b"hash" };
 
@@ -19,6 +19,18 @@ async fn two_records() -> Keyspace {
         keys.write_fields(KEY, Entry::default(), &[write_field(field, b"10")]).await.unwrap();
     }
     assert_eq!(keys.entry(KEY).await.unwrap().live.len(), 2);
+    keys
+}
+
+/// The same, with an expiry that has reached only the newer record, and one for the older record.
+async fn two_records_expiring(expiries_ms: [Option<u64>; 2]) -> Keyspace {
+    let keys = two_records().await;
+    for (index, expiry_ms) in expiries_ms.into_iter().enumerate() {
+        let Some(expiry_ms) = expiry_ms else { continue };
+        let mut one_side = keys.entry(KEY).await.unwrap();
+        one_side.live = vec![one_side.live.remove(index)];
+        keys.write_expiry_time(&one_side, one_side.now.plus(expiry_ms)).await.unwrap();
+    }
     keys
 }
 
@@ -75,20 +87,68 @@ async fn half_a_removal_shows_no_replaced_value() {
 }
 
 #[tokio::test]
-async fn a_replaced_field_does_not_return_when_the_newer_record_expires() {
-    let keys = two_records().await;
-    let mut one_side = keys.entry(KEY).await.unwrap();
-    one_side.live.truncate(1);
-    keys.write_expiry_time(&one_side, one_side.now.plus(1_000)).await.unwrap();
-    keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
-    keys.host().advance_clock(Duration::from_secs(1));
-    assert_eq!(value_of_a(&keys).await, "100");
+async fn the_whole_hash_lasts_as_long_as_ttl_says_after_any_write() {
+    let cases = [
+        ([Some(1_000), None], 1_000),
+        ([None, Some(1_000)], 1_000),
+        ([Some(1_000), Some(5_000)], 5_000),
+        ([Some(5_000), Some(1_000)], 5_000),
+    ];
+    for (expiries_ms, ttl_ms) in cases {
+        for command in ["", "HSET a", "HSET b", "HINCRBY a", "HINCRBY b", "HDEL a", "HDEL b"] {
+            let case = format!("{command} with {expiries_ms:?}");
+            let keys = two_records_expiring(expiries_ms).await;
+            match command.split_once(' ').map(|(name, field)| (name, field.as_bytes())) {
+                Some(("HSET", field)) => keys.hash_set(KEY, &[(field, b"1")]).await.map(drop),
+                Some(("HINCRBY", field)) => keys.add_integer(KEY, Some(field), 1).await.map(drop),
+                Some((_, field)) => keys.hash_remove(KEY, &[field]).await.map(drop),
+                None => Ok(()),
+            }
+            .unwrap();
+            let ttl = keys.ttl(KEY).await.unwrap();
+            assert!(
+                matches!(ttl, Ttl::Expires { in_ms, .. } if in_ms == ttl_ms),
+                "{case}: {ttl:?}"
+            );
+            let fields = keys.hash(KEY).await.unwrap();
+            keys.host().advance_clock(Duration::from_millis(ttl_ms - 1));
+            keys.entry_to_change(KEY).await.unwrap();
+            assert_eq!(keys.hash(KEY).await.unwrap(), fields, "{case}");
+            keys.host().advance_clock(Duration::from_millis(1));
+            assert_eq!(keys.ttl(KEY).await, Ok(Ttl::Absent), "{case}");
+        }
+    }
 }
 
 #[tokio::test]
-async fn a_write_takes_one_commit_if_the_records_expire_together() {
-    let keys = two_records().await;
-    keys.host().commits.lock().clear();
-    keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
-    assert_eq!(*keys.host().commits.lock(), [1]);
+async fn a_later_expire_or_persist_holds_for_all_records() {
+    for (expiry, later_ms, fields) in [(Expiry::InMs(10), 10, 0), (Expiry::Never, 5_000, 2)] {
+        let keys = two_records_expiring([Some(5_000), Some(1_000)]).await;
+        assert_eq!(keys.expire(KEY, expiry, ExpireIf::default()).await, Ok(true));
+        keys.host().advance_clock(Duration::from_millis(later_ms));
+        assert_eq!(keys.hash(KEY).await.unwrap().len(), fields);
+    }
+}
+
+#[tokio::test]
+async fn a_write_takes_one_edit_whenever_the_records_expire() {
+    for expiries_ms in [[None, None], [Some(1_000), None], [None, Some(1_000)]] {
+        let keys = two_records_expiring(expiries_ms).await;
+        keys.host().commits.lock().clear();
+        keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
+        keys.add_integer(KEY, Some(b"a"), 1).await.unwrap();
+        assert_eq!(*keys.host().commits.lock(), [1, 1], "{expiries_ms:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_value_does_not_count_towards_the_limit() {
+    let keys = TestHost::new().keyspace();
+    let large = vec![0; keys.inner.settings.key_bytes_max / 5 * 3];
+    for _ in 0..2 {
+        keys.write_fields(KEY, Entry::default(), &[write_field(b"a", &large)]).await.unwrap();
+    }
+    assert_eq!(keys.hash_set(KEY, &[(b"small", b"1")]).await, Ok(1));
+    let refusal = keys.hash_set(KEY, &[(b"b", &large)]).await;
+    assert!(matches!(refusal, Err(KeyspaceError::TooLarge(_))), "{refusal:?}");
 }
