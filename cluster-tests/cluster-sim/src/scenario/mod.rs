@@ -28,6 +28,7 @@ mod rollouts;
 mod round_trips;
 mod slow_links;
 mod starts;
+mod survivor;
 mod traffic;
 mod turns;
 mod under_load;
@@ -208,6 +209,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-pipelines", run: pipelines::same_on_all_nodes },
     Scenario { name: "keys-logout", run: busy_keys::logouts },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
+    Scenario { name: "keys-survivor", run: survivor::limiter_on_new_keys },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
 ];
 

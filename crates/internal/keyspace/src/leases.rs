@@ -129,7 +129,8 @@ impl<H: Host> Keyspace<H> {
         skips_backups: bool,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Lease>> {
-        let mut keys = self.plain();
+        // The look-ups of the lease count towards the command's wait for silent peers (rule N6).
+        let mut keys = self.plain().for_command(self.arrived(), false);
         keys.scope.skips_backups = skips_backups;
         let name = format!("{LEASE_PREFIX}{}", hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };

@@ -136,8 +136,9 @@ impl<H: Host> Keyspace<H> {
         let mut may_have_missed = false;
         let mut local = self.read_local_key(&hash, |local| {
             let found = FoundRecords::among(local, |_| true);
-            may_have_missed =
-                found.records.is_empty() && !found.may_lack && local.may_have_missed();
+            may_have_missed = found.records.is_empty()
+                && !found.may_lack
+                && local.may_have_missed(self.arrived().elapsed());
             Some(found)
         });
         if may_have_missed {

@@ -123,9 +123,12 @@ impl<H: Host> LocalRecords<'_, H> {
         self.node.expects_sessions(*self.ids.start(), self.host.local_time())
     }
 
-    /// True if other owners may have records from a time in which this node heard from no peer.
-    pub(crate) fn may_have_missed(&self) -> bool {
-        self.node.may_have_missed_sessions(*self.ids.start(), self.host.local_time())
+    /// True if other owners may have records from a time in which this node heard from no peer,
+    /// and a command of this age should ask for them.
+    pub(crate) fn may_have_missed(&self, age: Duration) -> bool {
+        let now = self.host.local_time();
+        let began = now.minus(age.as_millis() as u64);
+        self.node.may_have_missed_sessions(*self.ids.start(), began, now)
     }
 
     /// True if a record continues a key that was deleted. It does not count, and the sweep ends it.

@@ -1,5 +1,7 @@
 //! Commands for strings.
 
+use std::time::Duration;
+
 use protocol::Commit;
 use session::{Edit, Time};
 
@@ -33,7 +35,9 @@ impl<'a> LocalString<'a> {
             {
                 Self::OnlyRecord(id, data)
             }
-            (None, _) if !local.may_lack() && !local.may_have_missed() => Self::Absent,
+            (None, _) if !local.may_lack() && !local.may_have_missed(Duration::ZERO) => {
+                Self::Absent
+            }
             (Some(_) | None, _) => Self::Unknown,
         }
     }

@@ -183,7 +183,7 @@ impl Host for TestHost {
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
         *self.fetches.lock() += 1;
-        if self.with_node(|node, now| node.may_have_missed_sessions(range.first, now)) {
+        if self.with_node(|node, now| node.may_have_missed_sessions(range.first, now, now)) {
             return std::future::pending().await;
         }
         assert!(!self.has_copies, "this node has all copies");

@@ -375,9 +375,10 @@ impl Cluster {
     }
 
     /// For how many milliseconds a request without a token waits for the other owners before it is
-    /// told that there is no such session. 0 unless this owner may have missed the session.
+    /// told that there is no such session. 0 unless this owner may have missed the session. A
+    /// request may read many times since it `began`, but waits only once for peers that stay silent.
     // Rule ask-after-silence (N6).
-    pub(crate) fn wait_after_silence_ms(&self, key: SessionKey, now: Time) -> u64 {
+    pub(crate) fn wait_after_silence_ms(&self, key: SessionKey, began: Time, now: Time) -> u64 {
         let Some(silence) = &self.silence else { return 0 };
         if !self.is_authoritative_for(key) {
             return 0;
@@ -389,7 +390,10 @@ impl Cluster {
             let has_reconnected =
                 now.since(self.links_changed) < SUSPECT_MS && !self.connected.is_empty();
             if has_reconnected { SUSPECT_MS } else { RECONNECT_GRACE_MS }
-        } else if silence.is_ongoing(now) && owners.any(|owner| self.is_reachable(owner)) {
+        } else if silence.is_ongoing(now)
+            && !silence.has_waited(began)
+            && owners.any(|owner| self.is_reachable(owner))
+        {
             STALLED_MS
         } else {
             0

@@ -3,7 +3,7 @@
 
 use session::Time;
 
-use crate::limits::SUSPECT_MS;
+use crate::limits::{STALLED_MS, SUSPECT_MS};
 use crate::liveness::HEARTBEAT_LATE_MS;
 
 /// The last time in which this process heard from no peer.
@@ -41,6 +41,12 @@ impl Silence {
     /// cut off. This needs no tick, because a request may run first after a pause.
     pub(super) const fn is_ongoing(&self, now: Time) -> bool {
         now.since(self.heard) > HEARTBEAT_LATE_MS && self.ticked.since(self.heard) <= SUSPECT_MS
+    }
+
+    /// True if the process has run for [`STALLED_MS`] since `began`. Unlike the clock, ticks do not
+    /// count a pause.
+    pub(super) const fn has_waited(&self, began: Time) -> bool {
+        self.ticked.since(began) >= STALLED_MS
     }
 
     /// True while the missed sessions may still be on their way: heartbeats overtake them.

@@ -87,10 +87,10 @@ impl Node {
     }
 
     /// True if the other owners of the slot of `key` may have sessions from a time in which this
-    /// node heard from no peer.
+    /// node heard from no peer, and a request that `began` at this time should ask for them.
     #[must_use]
-    pub fn may_have_missed_sessions(&self, key: SessionKey, now: Time) -> bool {
-        self.cluster.wait_after_silence_ms(key, now) > 0
+    pub fn may_have_missed_sessions(&self, key: SessionKey, began: Time, now: Time) -> bool {
+        self.cluster.wait_after_silence_ms(key, began, now) > 0
     }
 
     /// Memory pressure of this node.

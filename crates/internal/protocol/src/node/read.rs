@@ -58,7 +58,7 @@ impl Node {
             // Rule ask-after-silence (N6): a miss that cannot wait is no error.
             let awaits_owners = matches!(opened, OpenOutcome::NotFound)
                 && may_expire.is_none()
-                && self.may_have_missed_sessions(key, now)
+                && self.may_have_missed_sessions(key, now, now)
                 && self.pending_reads.len() < PENDING_READS_MAX;
             if !awaits_clock && !awaits_owners {
                 return self.opened(ticket, opened);

@@ -126,7 +126,7 @@ impl ReadContext<'_> {
         if read.may_expire.is_some() || read.peer().is_some() || read.has_found_user() {
             return false;
         }
-        let wait_ms = self.cluster.wait_after_silence_ms(read.key, now);
+        let wait_ms = self.cluster.wait_after_silence_ms(read.key, read.started, now);
         if now.since(read.started) >= wait_ms || now >= read.deadline {
             return false;
         }

@@ -150,6 +150,24 @@ fn a_node_that_is_cut_off_waits_briefly_and_then_no_more() {
 }
 
 #[test]
+fn a_request_waits_once_in_a_cut_but_for_each_miss_after_a_pause() {
+    let asks = |net: &Net, began| net.node(0).may_have_missed_sessions(key(2), began, net.now);
+    let mut net = Net::synced(2);
+    net.isolate(0);
+    net.run_ms(SILENCE_MS);
+    let began = net.now;
+    assert!(asks(&net, began));
+    assert_eq!(miss_ms(&mut net), STALLED_MS);
+    assert!(!asks(&net, began) && asks(&net, net.now));
+
+    let mut net = resumed(2, 1, 3_000);
+    let began = net.now.minus(3_000);
+    assert!(asks(&net, began), "before the first tick");
+    net.run_ms(RECONNECT_GRACE_MS);
+    assert!(asks(&net, began));
+}
+
+#[test]
 fn a_miss_stays_a_miss_if_no_peer_answers() {
     let mut net = resumed(2, 1, 3_000);
     net.crash(1);
