@@ -28,6 +28,8 @@ pub(super) struct Disruption {
     pub(super) fault: Fault,
     /// The node that has crashed, paused or left.
     pub(super) node: usize,
+    /// True if the others have removed that node during its pause.
+    pub(super) was_removed: bool,
     pub(super) began: Duration,
     pub(super) ended: Duration,
     pub(super) healed: Duration,
@@ -49,13 +51,13 @@ impl Excuses {
 
     /// "A slow node may serve old data": `write` may have succeeded without the node that serves `read`.
     pub(super) fn may_miss(&self, read: &Call, write: &Call) -> bool {
-        let Some(Disruption { fault, node, ended, .. }) = self.disruption_of(write) else {
+        let Some(Disruption { fault, node, was_removed, ended, .. }) = self.disruption_of(write)
+        else {
             return false;
         };
         // A node without a copy asks an owner, which may be the slow node. So does a node that was
         // removed during its pause, and the owners may still lack its own writes.
-        let may_ask =
-            self.mode == Mode::PrimaryBackup || (fault == Fault::Pause && read.node == node);
+        let may_ask = self.mode == Mode::PrimaryBackup || (was_removed && read.node == node);
         if read.is_final || (read.node == write.node && !may_ask) {
             return false;
         }
@@ -64,7 +66,7 @@ impl Excuses {
             Fault::Crash | Fault::Join | Fault::Leave => false,
             Fault::Loss => read.sent < written + CATCHES_UP_WITHIN,
             Fault::Pause => {
-                (may_ask || write.node == node)
+                (may_ask || read.node == node || write.node == node)
                     && self.end_of(read) >= ended
                     && read.sent < written.max(ended) + CATCHES_UP_WITHIN
             }

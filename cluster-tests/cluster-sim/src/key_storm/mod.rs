@@ -164,6 +164,7 @@ impl Fault {
     fn inject(self, cluster: &Cluster, link: Link, length: Duration) -> Result<Disruption> {
         let node = cluster.any_running();
         tracing::info!("{self:?} for {length:.1?}");
+        let incarnation = cluster.status(node)?.incarnation;
         let began = now();
         match self {
             Self::Crash => {
@@ -186,6 +187,7 @@ impl Fault {
         }
         let ended = now();
         cluster.await_health(HEALS_WITHIN)?;
-        Ok(Disruption { fault: self, node, began, ended, healed: now() })
+        let was_removed = self == Self::Pause && cluster.status(node)?.incarnation != incarnation;
+        Ok(Disruption { fault: self, node, was_removed, began, ended, healed: now() })
     }
 }

@@ -34,8 +34,14 @@ fn excused(name: &str, interval: Duration, replies: &[Reply]) -> Vec<(Fault, Mod
     for fault in FAULTS {
         for mode in Mode::BOTH {
             let ended = 10 * SECOND;
-            let disruption =
-                Disruption { fault, node: 2, began: Duration::ZERO, ended, healed: ended };
+            let disruption = Disruption {
+                fault,
+                node: 2,
+                was_removed: false,
+                began: Duration::ZERO,
+                ended,
+                healed: ended,
+            };
             let excuses = Excuses { mode, is_far: false, disruption: Some(disruption) };
             let checker = Checker { workload, creations: &[], calls: &calls, excuses };
             if checker.check_all().is_ok() {
@@ -66,4 +72,33 @@ fn scripts_in_a_row_all_count() {
     assert_eq!(excused("script", SECOND / 2, &ones), []);
     // Nodes without a copy may all ask an owner that has yet to catch up.
     assert_eq!(excused("script", SECOND / 10, &ones), [(Fault::Loss, Mode::PrimaryBackup)]);
+}
+
+#[test]
+fn a_paused_node_may_miss_its_own_write_only_if_it_was_removed() {
+    let ended = 10 * SECOND;
+    let call = |effect, node, sent| Call {
+        effect,
+        item: 0,
+        commands: String::new(),
+        node,
+        connection: 0,
+        sent,
+        answer: Some((sent + SECOND / 100, Reply::Integer(1))),
+        is_final: false,
+    };
+    let read = call(Effect::Read, 2, ended + SECOND);
+    for was_removed in [false, true] {
+        let disruption = Disruption {
+            fault: Fault::Pause,
+            node: 2,
+            was_removed,
+            began: SECOND,
+            ended,
+            healed: ended,
+        };
+        let excuses = Excuses { mode: Mode::AllToAll, is_far: false, disruption: Some(disruption) };
+        assert_eq!(excuses.may_miss(&read, &call(Effect::Store, 2, ended)), was_removed);
+        assert!(excuses.may_miss(&read, &call(Effect::Store, 0, ended)), "a write of another node");
+    }
 }
