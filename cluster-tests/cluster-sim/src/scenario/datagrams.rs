@@ -20,6 +20,9 @@ const VISITORS: usize = 61;
 /// After this time, QUIC has acknowledged every datagram of a request.
 const AFTERMATH: Duration = Duration::from_millis(10);
 
+/// If the backup has made the latest write, the two reads of a logout ask different owners.
+const LOGOUT_AFTER_BACKUP_MAX: u64 = 11;
+
 /// In `primary-backup`, each request of a signed-in visitor reaches a node without a copy.
 // Tests rule fetch-without-keeping (N3).
 pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
@@ -49,20 +52,74 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
                 request(cluster, &mut client, node, "/incr", &user)?;
                 sleep(AFTERMATH);
             }
-            let before = cluster.network.datagrams();
-            request(cluster, &mut client, node, kind, &user)?;
-            sleep(AFTERMATH);
-            samples.push(cluster.network.datagrams() - before);
+            samples.push(datagrams_of(cluster, &mut client, node, kind, &user)?);
         }
     }
-    let medians = samples.map(|mut samples| {
-        samples.sort_unstable();
-        samples[VISITORS / 2]
-    });
+    let medians = samples.map(median);
     let result = format!("datagrams: {medians:?}; the limits are {limits:?}");
     tracing::info!("{result}");
     ensure!(limits.iter().zip(medians).all(|((_, limit), it)| it <= *limit), result);
+    if cluster.mode == Mode::PrimaryBackup {
+        of_logout_after_backup(cluster)?;
+    }
     Ok(())
+}
+
+fn of_logout_after_backup(cluster: &Cluster) -> Result<()> {
+    let mut samples = Vec::new();
+    for visitor in 0..VISITORS {
+        let mut client = Client::new();
+        let user = format!("user{visitor}");
+        request(cluster, &mut client, cluster.any_running(), "/login", &user)?;
+        sleep(AFTERMATH);
+        let node = node_for(cluster, &client)?;
+        let backup = find_backup(cluster, &mut client, node, &user)?;
+        request(cluster, &mut client, backup, "/incr", &user)?;
+        sleep(AFTERMATH);
+        samples.push(datagrams_of(cluster, &mut client, node, "/logout", &user)?);
+    }
+    let datagrams = median(samples);
+    let result = format!("a logout after a write on the backup takes {datagrams} datagrams");
+    tracing::info!("{result}");
+    ensure!(datagrams <= LOGOUT_AFTER_BACKUP_MAX, result);
+    Ok(())
+}
+
+/// `node` has no copy, and forwards a write without a token to the first owner. So the backup is the
+/// owner that sends fewer batches.
+fn find_backup(cluster: &Cluster, client: &mut Client, node: usize, user: &str) -> Result<usize> {
+    let mut owners = Vec::new();
+    for owner in 0..NODES {
+        if has_copy(cluster, owner, client)? {
+            owners.push((owner, cluster.status(owner)?.counters["batches_sent"]));
+        }
+    }
+    client.jar.forget_token();
+    request(cluster, client, node, "/incr", user)?;
+    sleep(AFTERMATH);
+    let mut sent = Vec::new();
+    for (owner, before) in owners {
+        sent.push((cluster.status(owner)?.counters["batches_sent"] - before, owner));
+    }
+    Ok(sent.into_iter().min().context("the session has no owner")?.1)
+}
+
+fn median(mut samples: Vec<u64>) -> u64 {
+    samples.sort_unstable();
+    samples[samples.len() / 2]
+}
+
+fn datagrams_of(
+    cluster: &Cluster,
+    client: &mut Client,
+    node: usize,
+    kind: &'static str,
+    user: &str,
+) -> Result<u64> {
+    let before = cluster.network.datagrams();
+    request(cluster, client, node, kind, user)?;
+    sleep(AFTERMATH);
+    Ok(cluster.network.datagrams() - before)
 }
 
 fn request(
@@ -92,13 +149,16 @@ fn request(
 /// A node without a copy of the visitor's session, if there is one.
 fn node_for(cluster: &Cluster, client: &Client) -> Result<usize> {
     for node in shuffled(0..NODES) {
-        let jar = client.jar.clone();
-        let has_copy = cluster.call(node, async move |app| {
-            jar.values().flat_map(str::parse::<SessionId>).any(|id| app.replica.holds(&id))
-        })?;
-        if !has_copy {
+        if !has_copy(cluster, node, client)? {
             return Ok(node);
         }
     }
     Ok(cluster.any_running())
+}
+
+fn has_copy(cluster: &Cluster, node: usize, client: &Client) -> Result<bool> {
+    let jar = client.jar.clone();
+    cluster.call(node, async move |app| {
+        jar.values().flat_map(str::parse::<SessionId>).any(|id| app.replica.holds(&id))
+    })
 }
