@@ -12,7 +12,7 @@
 //! 1. `dead`, if it was created before the expiry of a marker, even of a marker that has expired.
 //! 2. `dead`, if it has expired. Each record has an expiry of its own, but the latest string takes all
 //!    strings with it that were created before its expiry, and all older records of other kinds.
-//!    The records of a hash end together, at the latest expiry that any of them was given.
+//!    A hash without an expiry takes the expiry of a hash that was created together with it.
 //! 3. `empty`, if it is a hash without fields, or a set or sorted set without members.
 //! 4. `live`, if it has the kind of the newest record that is left; otherwise `dead`.
 //!
@@ -36,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{AttributeName, Edit, Time};
 
 use crate::counters::{self, Counters};
-use crate::limits::EMPTY_REUSED_MS;
+use crate::limits::{CREATED_TOGETHER_MS, EMPTY_REUSED_MS};
 use crate::record::{self, NEVER, Record, Role, VALUE};
 use crate::{KeyspaceError, Kind, Result};
 
@@ -79,7 +79,7 @@ impl Entry {
             Some(string) => (Some(string.data.header.created), string.end()),
             None => (None, NEVER),
         };
-        let last_hash = hash_expiring_last(&records).map(|it| (it.id, it.created()..it.end()));
+        let last_hash = hash_expiring_last(&records).map(|it| (it.id, it.created(), it.end()));
         let mut entry = Self { is_write_blocked: now < blocked_until, now, ..Self::default() };
         for record in records {
             // An earlier value must not appear again when the string that replaced it expires. A
@@ -90,13 +90,12 @@ impl Entry {
                 Role::Marker => false,
             };
             let mut end = record.end();
-            // If the lives of two records do not overlap, the newer record has begun the key anew.
-            if let Some((_, life)) = &last_hash
-                && record.role == Role::Data(Kind::Hash)
-                && record.created() < life.end
-                && life.start < end
+            // No record may last beyond its own expiry: its tombstone may be gone by then (rule T6).
+            if let Some((_, created, last_end)) = last_hash
+                && record.created() < last_end
+                && takes_expiry(&record, created)
             {
-                end = life.end;
+                end = end.min(last_end);
             }
             let is_expired = end <= now || (shares_string_end && string_end <= now);
             let is_empty = record::is_empty(&record.data, record.role);
@@ -116,7 +115,7 @@ impl Entry {
             }
         }
         entry.dead.sort_by_key(|it| {
-            let is_last_hash = last_hash.as_ref().is_some_and(|(id, _)| *id == it.id);
+            let is_last_hash = last_hash.is_some_and(|(id, ..)| id == it.id);
             (it.role == Role::Marker, Some(it.data.header.created) == string_created, is_last_hash)
         });
         entry.has_expired &= entry.live.is_empty();
@@ -154,7 +153,11 @@ impl Entry {
     /// The `live` record whose expiry the key reports: the latest string, the hash that expires
     /// last, or else the newest record.
     pub(crate) fn leading(&self) -> Option<&Record> {
-        latest_string(&self.live).or_else(|| hash_expiring_last(&self.live)).or(self.live.first())
+        let Some(last) = hash_expiring_last(&self.live) else {
+            return latest_string(&self.live).or(self.live.first());
+        };
+        let mut lasting = self.live.iter().filter(|it| it.expiry() == NEVER);
+        lasting.find(|it| !takes_expiry(it, last.created())).or(Some(last))
     }
 
     /// The record whose counters take an addition to this register. For a field, that record must
@@ -232,12 +235,19 @@ fn latest_string(records: &[Record]) -> Option<&Record> {
     strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))
 }
 
-/// Of the records with fields and an expiry, the one that expires last. A record without an expiry
-/// does not count, because its creator has only written fields, which keeps the expiry of a key.
+/// Of the records with fields and an expiry, the one that expires last.
 fn hash_expiring_last(records: &[Record]) -> Option<&Record> {
     let hashes = records.iter().filter(|it| it.role == Role::Data(Kind::Hash));
     let expiring = hashes.filter(|it| it.expiry() != NEVER && !record::is_empty(&it.data, it.role));
     expiring.max_by_key(|it| it.expiry())
+}
+
+/// True if the record is a hash without an expiry, and concurrent with one that was `created` then.
+/// Its creator has only written fields, which keeps the expiry of a key.
+fn takes_expiry(record: &Record, created: Time) -> bool {
+    record.role == Role::Data(Kind::Hash)
+        && record.expiry() == NEVER
+        && record.created().0.abs_diff(created.0) < CREATED_TOGETHER_MS
 }
 
 #[cfg(test)]

@@ -138,6 +138,23 @@ impl<H: Host> Keyspace<H> {
         Ok(Attempt::Written)
     }
 
+    /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
+    /// the write could expire early, and uncover the value that it has replaced.
+    pub(crate) async fn share_expiry(&self, entry: &Entry) -> Result<()> {
+        let expiry = entry.expiry();
+        if entry.kind() != Some(Kind::Hash) {
+            return Ok(());
+        }
+        for record in &entry.live {
+            if record.expiry() != expiry
+                && let Some(edit) = record.write_expiry(expiry, entry.now)
+            {
+                Box::pin(self.edit(record, vec![edit])).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Writes the fields that have counters in an older record to that record too. The same commit
     /// clears these counters, so no read adds them to the new value.
     async fn replace_counts(&self, older: &Record, writes: &[Edit]) -> Result<()> {
@@ -171,17 +188,12 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            left.retain(|name, content| read_field(name, content).is_some());
-            // A record that loses its last field no longer gives the others their expiry.
-            if !left.is_empty()
-                && let Some(leading) = entry.leading()
-                && !left.keys().any(|name| leading.holds(name))
-                && entry.live.iter().any(|it| it.expiry() != leading.expiry())
-            {
-                Box::pin(self.write_expiry_time(&entry, leading.expiry())).await?;
+            let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
+            if has_field && !removed.is_empty() {
+                self.share_expiry(&entry).await?;
             }
             self.remove_fields(&entry, &removed).await?;
-            if entry.exists() && left.is_empty() {
+            if entry.exists() && !has_field {
                 self.expect_expiry(key, NEVER);
                 self.announce("del", key);
             }

@@ -64,6 +64,10 @@ pub(crate) const FINAL_MS: u64 = 10 * MINUTE_MS;
 /// ended after twice as long. So its end meets no addition that is still on its way.
 pub(crate) const EMPTY_REUSED_MS: u64 = 30_000;
 
+/// Two records of a hash that are created within this many milliseconds count as concurrent: their
+/// creators may have missed each other for a few round trips, and their clocks differ.
+pub(crate) const CREATED_TOGETHER_MS: u64 = 1_000;
+
 /// A record without an expiry is taken to be waiting for one for this many milliseconds after its
 /// creation. Stores write a hash first, and its expiry next.
 pub(crate) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;

@@ -259,15 +259,14 @@ impl<H: Host> Keyspace<H> {
         record: Option<&Record>,
         mut content: Vec<Edit>,
     ) -> Result<Attempt> {
+        self.share_expiry(entry).await?;
         let expiry = self.expiry_to_keep(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
             let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             self.create(new).await?;
             return Ok(Attempt::Written);
         };
-        // The records of a hash share their expiry, and a copy of it could undo a concurrent `EXPIRE`.
-        let shares_expiry = entry.kind() == Some(Kind::Hash);
-        if !shares_expiry && record.expiry() != expiry {
+        if record.expiry() != expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).

@@ -131,6 +131,26 @@ fn an_expired_hash_that_arrives_late_is_no_part_of_the_next_one() {
     }
 }
 
+/// The tombstone of the deleted record has lasted only a minute beyond its expiry.
+#[test]
+fn a_deleted_hash_that_returns_after_its_expiry_neither_counts_nor_ends_the_next_one() {
+    let deleted = hash(10, Time(60_000), b"a");
+    for expiry in [NEVER, Time(3_600_000)] {
+        let entry = at(180_000, &[&deleted, &hash(20_000, expiry, b"b")]);
+        assert_eq!((entry.live.len(), entry.expiry()), (1, expiry));
+    }
+}
+
+#[test]
+fn bound_created_together_ms() {
+    let expiry = Time(60_000);
+    for (apart_ms, reported) in [(CREATED_TOGETHER_MS - 1, expiry), (CREATED_TOGETHER_MS, NEVER)] {
+        let records = [&hash(10, NEVER, b"a"), &hash(10 + apart_ms, expiry, b"b")];
+        assert_eq!(at(5_000, &records).expiry(), reported);
+        assert_eq!(at(expiry.0, &records).exists(), reported == NEVER);
+    }
+}
+
 #[test]
 fn a_hash_without_fields_gives_no_expiry() {
     let emptied =

@@ -113,7 +113,10 @@ async fn the_whole_hash_lasts_as_long_as_ttl_says_after_any_write() {
             let fields = keys.hash(KEY).await.unwrap();
             keys.host().advance_clock(Duration::from_millis(ttl_ms - 1));
             keys.entry_to_change(KEY).await.unwrap();
-            assert_eq!(keys.hash(KEY).await.unwrap(), fields, "{case}");
+            let left = keys.hash(KEY).await.unwrap();
+            // Until the first write, a record with an earlier expiry keeps that expiry.
+            let may_shrink = command.is_empty() && !expiries_ms.contains(&None);
+            assert!(left == fields || (may_shrink && !left.is_empty()), "{case}");
             keys.host().advance_clock(Duration::from_millis(1));
             assert_eq!(keys.ttl(KEY).await, Ok(Ttl::Absent), "{case}");
         }
@@ -131,9 +134,13 @@ async fn a_later_expire_or_persist_holds_for_all_records() {
 }
 
 #[tokio::test]
-async fn a_write_takes_one_edit_whenever_the_records_expire() {
+async fn only_the_first_write_shares_the_expiry() {
     for expiries_ms in [[None, None], [Some(1_000), None], [None, Some(1_000)]] {
         let keys = two_records_expiring(expiries_ms).await;
+        keys.hash_set(KEY, &[(b"a", b"99")]).await.unwrap();
+        // A node of an earlier release goes by the expiry of each record.
+        let entry = keys.entry(KEY).await.unwrap();
+        assert!(entry.live.iter().all(|it| it.expiry() == entry.expiry()), "{expiries_ms:?}");
         keys.host().commits.lock().clear();
         keys.hash_set(KEY, &[(b"a", b"100")]).await.unwrap();
         keys.add_integer(KEY, Some(b"a"), 1).await.unwrap();
