@@ -417,6 +417,7 @@ impl Simulation {
         // The peer has handed its copy over, and got the slot back empty when the next owners were
         // lost (V8). The outbox lists the slot only when the host adopts that view.
         let is_emptied = self.is_unaware_of_loss(host, key)
+            && peer.node.store().get(key).is_none()
             && record.is_some_and(|record| record.deleted_by.contains(&peer.incarnation));
         is_needed && !is_emptied && given_up.is_none_or(|last| own.hlc > *last)
     }

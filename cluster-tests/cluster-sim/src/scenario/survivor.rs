@@ -45,7 +45,10 @@ pub(super) fn limiter_on_new_keys(cluster: &Cluster) -> Result<()> {
         cluster.end(&[1 - survivor], one_of([End::Sigkill, End::PowerLoss]))
     });
     crashed?;
-    let times = Vec::from_iter(answers.remove(0)?.iter().map(|answer| answer.time));
+    let answers = answers.remove(0)?;
+    let counted = answers.iter().filter(|answer| answer.reply.to_string() == "1").count();
+    ensure!(counted == CALLS as usize, "only {counted} of {CALLS} calls succeed");
+    let times = Vec::from_iter(answers.iter().map(|answer| answer.time));
     let slowest = times.iter().max().copied().unwrap_or_default();
     let slow = times.iter().filter(|time| **time > SECOND).count();
     let result = format!("{slow} of {CALLS} calls take over a second, the slowest {slowest:.1?}");
