@@ -321,7 +321,7 @@ async fn release_0982e028(parts: &mut axum::http::request::Parts, name: &replica
     use replica::AuthUser;
 
     let _: fn(&replica::Error) -> axum::http::StatusCode = replica::Error::status;
-    let _: Result<Option<AuthUser>, _> = FromRequestParts::from_request_parts(parts, &()).await;
+    let _ = <Option<AuthUser> as FromRequestParts<()>>::from_request_parts(parts, &()).await;
     let _ = format!("{name}");
 }
 
