@@ -236,6 +236,19 @@ async fn a_sign_in_chooses_how_long_it_lasts() {
 }
 
 #[tokio::test]
+async fn a_login_from_before_the_stamps_lasts_until_the_hash_changes() {
+    use adopt_stamps_on_a_running_site_1::check;
+
+    let node = Replica::local().await.unwrap();
+    let [older, newer] = [(); 2].map(|()| node.new_session());
+    older.sign_in("ada").unwrap();
+    newer.sign_in_with("ada", replica::SignIn::new().stamp("new")).unwrap();
+    check(&older, "old", Some("old")).unwrap();
+    check(&newer, "new", Some("old")).unwrap();
+    assert!(check(&older, "new", Some("old")).is_err() && !older.is_signed_in());
+}
+
+#[tokio::test]
 async fn devices_are_listed_and_signed_out() {
     let node = node().await;
     let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
