@@ -154,7 +154,7 @@ impl Entry {
     /// last, or else the newest record.
     pub(crate) fn leading(&self) -> Option<&Record> {
         let Some(last) = hash_expiring_last(&self.live) else {
-            return latest_string(&self.live).or(self.live.first());
+            return latest_string(&self.live).or_else(|| self.live.first());
         };
         let mut lasting = self.live.iter().filter(|it| it.expiry() == NEVER);
         lasting.find(|it| !takes_expiry(it, last.created())).or(Some(last))
@@ -168,7 +168,7 @@ impl Entry {
         {
             return Some(holder);
         }
-        latest_string(&self.live).or(self.live.first())
+        latest_string(&self.live).or_else(|| self.live.first())
     }
 
     /// The expiry that the key was given.
