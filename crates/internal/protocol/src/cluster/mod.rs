@@ -55,6 +55,8 @@ struct Peer {
     last_received: Option<Time>,
     /// When the first probe since its last message was sent.
     probed: Option<Time>,
+    /// True if a read has ended without its answer since its last message.
+    owes_answer: bool,
 }
 
 /// What a new view has replaced.
@@ -127,6 +129,7 @@ impl Cluster {
                 silent_since,
                 last_received: None,
                 probed: None,
+                owes_answer: false,
             });
         }
         if self.peers.is_empty() {
@@ -230,6 +233,7 @@ impl Cluster {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         peer.last_received = Some(now);
         peer.probed = None;
+        peer.owes_answer = false;
         true
     }
 
@@ -237,6 +241,17 @@ impl Cluster {
         if let Some(peer) = self.peers.get_mut(&member) {
             peer.probed.get_or_insert(now);
         }
+    }
+
+    /// A read has asked this member, and has ended without its answer.
+    pub(crate) fn note_missing_answer(&mut self, member: Incarnation) {
+        if let Some(peer) = self.peers.get_mut(&member) {
+            peer.owes_answer = true;
+        }
+    }
+
+    pub(crate) fn owes_answer(&self, member: Incarnation) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.owes_answer)
     }
 
     /// For how many milliseconds the member has left a probe unanswered.

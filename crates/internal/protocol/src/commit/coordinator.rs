@@ -56,7 +56,7 @@ pub(crate) fn next_coordinator(
     let answers = |owner: Incarnation| {
         let recently = now.minus(FORWARD_WITHOUT_PROBE_MS);
         let since = outgoing.probed_at.map_or(recently, |probed| probed.min(recently));
-        was_heard_since(cluster, owner, since)
+        was_heard_since(cluster, owner, since) && !cluster.owes_answer(owner)
     };
     let best = coordinator(cluster, options, commit, may_ask);
     let needs_no_probe = waits_for_first_owner(options, commit);

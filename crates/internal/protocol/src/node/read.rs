@@ -170,6 +170,10 @@ impl Node {
     }
 
     fn finish_read(&mut self, read: PendingRead, answer: ReadResult, now: Time) {
+        // Rule owners-write (N2): the edits of this request must not go to a crashed owner.
+        for peer in read.awaited() {
+            self.cluster.note_missing_answer(peer);
+        }
         let opened = match answer {
             ReadResult::Serve { lost } => {
                 self.counters.writes_lost += lost.len() as u64;

@@ -159,6 +159,11 @@ impl PendingRead {
         self.asked.get(&peer).is_some_and(|asked| asked.answered.is_none())
     }
 
+    /// The peers that were asked and have not answered yet.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = Incarnation> + '_ {
+        self.asked.keys().copied().filter(|peer| self.awaits(*peer))
+    }
+
     /// True if `peer` has answered as a synced owner.
     pub(crate) fn is_confirmed_by(&self, peer: Incarnation) -> bool {
         self.asked.get(&peer).is_some_and(|asked| asked.answered == Some(true))

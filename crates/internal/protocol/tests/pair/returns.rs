@@ -1,10 +1,10 @@
 //! A process that was removed because it was isolated or hung returns with all its data.
 
 use protocol::limits::{RECONNECT_GRACE_MS, RETURN_WITHIN_MS, STALLED_MS, TICK_MS};
-use protocol::{Ack, Commit, CommitOutcome, OpenOutcome, UnavailableReason};
+use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, UnavailableReason};
 use session::{SessionKey, VersionVector};
 
-use crate::support::{Net, set};
+use crate::support::{Net, is_forward, set};
 
 /// Host 2 of three creates a session in isolation, with the only copy, and is removed. Also returns
 /// the version that the client has seen.
@@ -170,6 +170,58 @@ fn bound_forward_without_probe_ms() {
     let took = net.now.since(before);
     assert!(matches!(outcome, CommitOutcome::Done(_)) && took <= 20, "{outcome:?} after {took} ms");
     assert_eq!(net.register(1, key, "register"), "after the crash");
+}
+
+/// Tests rule owners-write (N2): a request that begins just after a crash has asked that owner for
+/// the session in vain. Whether its edits follow within the time for a forward without a probe
+/// depends on the next tick, so the crash happens at each millisecond between two ticks.
+#[test]
+fn edits_avoid_an_owner_that_has_left_the_fetch_unanswered() {
+    for offset_ms in 0..TICK_MS {
+        let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+        let context = net.version(0, key);
+        net.now = net.now.plus(offset_ms);
+        net.open(2, key, Some(context.clone()));
+        net.crash(0);
+        net.open(2, key, Some(context.clone()));
+        let edits = Commit { context, ..net.edits(2, key, vec![set("register", "after it")]) };
+        let outcome = net.try_commit(2, edits);
+        assert!(matches!(outcome, CommitOutcome::Done(_)), "{outcome:?} at {offset_ms} ms");
+        assert_eq!(net.register(1, key, "register"), "after it");
+    }
+}
+
+/// Tests rule owners-write (N2): during a transition, a read asks several owners at once, and ends
+/// before the silence of one of them is unusual.
+#[test]
+fn edits_during_a_transition_go_to_the_owner_that_has_answered_the_fetch() {
+    let mut net = Net::agreed(3, 2, 1);
+    net.hold_views();
+    net.join(3);
+    net.deliver_view(&[0, 1, 2]);
+    let key = net.key_owned_by(&[0, 1]);
+    let context = net.create(0, key).version;
+    net.report_first(3);
+    net.open(2, key, Some(context.clone()));
+    net.crash(0);
+    net.open(2, key, Some(context.clone()));
+    net.commit(2, Commit { context, ..net.edits(2, key, vec![set("register", "after it")]) });
+    assert_eq!(net.register(1, key, "register"), "after it");
+}
+
+/// Tests rule owners-write (N2): an owner that was only late gets edits again, without a probe.
+#[test]
+fn edits_return_to_an_owner_that_answers_again() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    let (context, first) = (net.version(0, key), net.incarnation(0));
+    net.lose(move |envelope| envelope.to == first);
+    net.open(2, key, Some(context.clone()));
+    net.lose_nothing();
+    net.open(2, key, Some(context.clone()));
+    net.log.clear();
+    net.commit(2, Commit { context, ..net.edits(2, key, vec![set("register", "again")]) });
+    assert_eq!(net.count(|envelope| is_forward(envelope) && envelope.to == first), 1);
+    assert_eq!(net.count(|envelope| matches!(envelope.message, Message::Fetch { .. })), 0);
 }
 
 /// Tests rule ack-level (C1): a write waits only a moment for an owner that has stopped answering;
