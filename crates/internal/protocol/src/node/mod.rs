@@ -212,8 +212,13 @@ impl Node {
 
     /// A message arrived on the connection to the process `from`.
     pub fn handle_message(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
+        let is_first = self.cluster.last_received(from).is_none();
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
+        }
+        // Rule repeat-only-dropped (B7): until now, the peer may not have known this node.
+        if is_first && let Some(outbox) = self.outbox.peer_mut(from) {
+            outbox.resend(&mut self.counters, |_| true);
         }
         self.memory.note_pressure(from, envelope.memory_pressure, now);
         let epoch = envelope.epoch;

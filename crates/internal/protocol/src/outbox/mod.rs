@@ -391,26 +391,38 @@ impl PeerOutbox {
             return;
         }
         let overdue_at = now.minus(self.retransmit_ms);
-        let mut again = Vec::new();
-        for batch in self.in_flight.values_mut() {
-            if !batch.overdue && batch.sent < overdue_at && is_lost(batch.sent) {
-                batch.overdue = true;
-                counters.batches_resent += 1;
-                again.extend(batch.carried.iter().map(|(key, _)| *key));
-            }
-        }
-        if !again.is_empty() {
+        if self.resend(counters, |sent| sent < overdue_at && is_lost(sent)) {
             self.retransmit_ms = (self.retransmit_ms * 2).min(RETRANSMIT_MS_MAX);
         }
         while self.in_flight.len() > BATCHES_REMEMBERED_MAX {
             self.in_flight.pop_first();
         }
         while self.postponed.first().is_some_and(|(due, _)| *due <= now) {
-            again.extend(self.postponed.pop_first().map(|(_, key)| key));
+            if let Some((_, key)) = self.postponed.pop_first() {
+                self.requeue(key);
+            }
         }
-        for key in again {
-            self.requeue(key);
+    }
+
+    /// Queues the sessions of unanswered batches again, and returns whether there were any.
+    /// `is_lost` judges a batch by the time when it was sent.
+    pub(crate) fn resend(
+        &mut self,
+        counters: &mut Counters,
+        mut is_lost: impl FnMut(Time) -> bool,
+    ) -> bool {
+        let mut again = Vec::new();
+        for batch in self.in_flight.values_mut() {
+            if !batch.overdue && is_lost(batch.sent) {
+                batch.overdue = true;
+                counters.batches_resent += 1;
+                again.extend(batch.carried.iter().map(|(key, _)| *key));
+            }
         }
+        for key in &again {
+            self.requeue(*key);
+        }
+        !again.is_empty()
     }
 
     fn requeue(&mut self, key: SessionKey) {

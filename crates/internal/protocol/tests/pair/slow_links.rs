@@ -1,7 +1,9 @@
 //! Reliable lanes that are slow or long: nothing is sent twice, unless a process has dropped it.
 
-use protocol::limits::{RETRANSMIT_MS_MIN, ROUND_STALL_MS, STALLED_MS, TICK_MS};
-use protocol::{Ack, AckReport, Envelope, Message, OpenOutcome, Options};
+use protocol::limits::{
+    BATCHES_IN_FLIGHT_MAX, RETRANSMIT_MS_MIN, ROUND_STALL_MS, STALLED_MS, TICK_MS,
+};
+use protocol::{Ack, AckReport, Commit, Envelope, Message, OpenOutcome, Options};
 use session::{Edit, SessionKey};
 
 use crate::support::membership::few_shards;
@@ -58,6 +60,33 @@ fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
     net.run_until("it has caught up", |net| net.node(1).is_synced());
     assert_eq!(sessions_supplied(&net), 100);
     assert_eq!(net.node(1).counters().rounds_failed, 0);
+}
+
+/// Tests rule repeat-only-dropped (B7): the members learn of a join before the new node does, so it
+/// drops their first batches. These must not keep later writes from a node that serves alone.
+#[test]
+fn batches_that_a_joining_node_has_dropped_hold_up_no_write() {
+    let mut net = Net::agreed_with(2, 0, 1, |options| {
+        few_shards(options);
+        reliable(options);
+    });
+    net.hold_views();
+    net.join(2);
+    net.deliver_view(&[0, 1]);
+    let newcomer = net.incarnation(2);
+    net.lose(move |envelope| is_deltas(envelope) && envelope.to == newcomer);
+    for number in 1..=BATCHES_IN_FLIGHT_MAX as u16 {
+        let creation = net.creation(0, key(number), Vec::new());
+        net.ask(0, creation);
+    }
+    net.lose_nothing();
+    net.release_views();
+    net.run_until("the new node has caught up", |net| net.node(2).is_authoritative_for(key(0)));
+
+    let creation = net.creation(0, key(0), Vec::new());
+    let receipt = net.commit(0, Commit { level: Ack::All, ..creation });
+    assert_eq!(receipt.report, AckReport { asked: 2, got: 2 });
+    assert!(matches!(net.open(2, key(0), None), OpenOutcome::Session { .. }));
 }
 
 /// Tests rule pull-repair (R1).
