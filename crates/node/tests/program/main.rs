@@ -20,4 +20,5 @@ mod risks;
 mod secrecy;
 mod secret;
 mod sessions;
+mod shared_volume;
 mod support;

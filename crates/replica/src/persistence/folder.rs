@@ -100,12 +100,13 @@ impl Folder {
         Ok(folder)
     }
 
-    /// The folders that nodes have used in `dir`. None of them is locked yet.
+    /// The folders that nodes may have used in `dir`. None of them is locked yet.
     pub(super) fn all_in(dir: &Path) -> Vec<Self> {
         let mut folders = Vec::new();
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             if let Some(Ok(name)) = entry.file_name().to_str().map(str::parse)
-                && entry.path().join(LOCK).exists()
+                && entry.path().is_dir()
+                && entry.path().join(LOCK).try_exists().unwrap_or(true)
             {
                 folders.push(Self::unlocked(dir, name));
             }
