@@ -23,6 +23,8 @@ finish() {
     if ((status != 0)); then
         [[ ! -e $work/containers.log ]] || in_clone README.md 'x compose down' || true
         tail -n +1 "$work"/*.log >&2 2>/dev/null || true
+        # After the logs, because CI shows only the end.
+        [[ ! -e $work/cause ]] || cat "$work/cause" >&2
         echo "embed: FAILED" >&2
     fi
     rm -rf "$work"
@@ -30,7 +32,7 @@ finish() {
 trap finish EXIT
 
 fail() {
-    echo "embed: $1" >&2
+    echo "embed: $1" >>"$work/cause"
     exit 1
 }
 
