@@ -52,10 +52,11 @@ pub(crate) struct Cluster {
 struct Peer {
     /// `None` exactly while it is connected.
     silent_since: Option<Time>,
+    /// `None` until its first message of this generation.
     last_received: Option<Time>,
     /// When the first probe since its last message was sent.
     probed: Option<Time>,
-    /// True if a read has ended without its answer since its last message.
+    /// True if a read that began after its last message has ended without its answer.
     owes_answer: bool,
 }
 
@@ -139,6 +140,11 @@ impl Cluster {
         // comparison in one says nothing about the other. Rule sealed-comparison (V6).
         let is_same_generation = earlier.generation == self.view.generation;
         self.catch_up.retain(|incarnation| is_same_generation && self.view.contains(incarnation));
+        if !is_same_generation {
+            for peer in self.peers.values_mut() {
+                peer.last_received = None;
+            }
+        }
         ViewChange { earlier, before, gone }
     }
 
@@ -243,10 +249,10 @@ impl Cluster {
         }
     }
 
-    /// A read has asked this member, and has ended without its answer.
-    pub(crate) fn note_missing_answer(&mut self, member: Incarnation) {
+    /// A read that `began` then has asked this member, and has ended without its answer.
+    pub(crate) fn note_missing_answer(&mut self, member: Incarnation, began: Time) {
         if let Some(peer) = self.peers.get_mut(&member) {
-            peer.owes_answer = true;
+            peer.owes_answer |= peer.last_received <= Some(began);
         }
     }
 
@@ -259,7 +265,7 @@ impl Cluster {
         Some(now.since(self.peers.get(&member)?.probed?))
     }
 
-    /// When the last message of the member arrived.
+    /// When the last message of the member arrived in this generation.
     pub(crate) fn last_received(&self, member: Incarnation) -> Option<Time> {
         self.peers.get(&member)?.last_received
     }

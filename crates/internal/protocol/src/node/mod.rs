@@ -216,7 +216,7 @@ impl Node {
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
         }
-        // Rule repeat-only-dropped (B7): until now, the peer may not have known this node.
+        // Rule repeat-only-dropped (B7): until now, the peer may have lacked the view.
         if is_first && let Some(outbox) = self.outbox.peer_mut(from) {
             outbox.resend(&mut self.counters, |_| true);
         }

@@ -172,7 +172,7 @@ impl Node {
     fn finish_read(&mut self, read: PendingRead, answer: ReadResult, now: Time) {
         // Rule owners-write (N2): the edits of this request must not go to a crashed owner.
         for peer in read.awaited() {
-            self.cluster.note_missing_answer(peer);
+            self.cluster.note_missing_answer(peer, read.started);
         }
         let opened = match answer {
             ReadResult::Serve { lost } => {

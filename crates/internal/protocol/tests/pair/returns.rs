@@ -224,6 +224,23 @@ fn edits_return_to_an_owner_that_answers_again() {
     assert_eq!(net.count(|envelope| matches!(envelope.message, Message::Fetch { .. })), 0);
 }
 
+/// Tests rule owners-write (N2): a busy owner that another one has overtaken stays the first.
+#[test]
+fn edits_stay_with_an_owner_that_was_heard_during_the_read() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    let (context, first) = (net.version(0, key), net.incarnation(0));
+    net.lose(move |envelope| envelope.to == first);
+    let open = net.ask_open(2, key, Some(context.clone()));
+    while !net.hosts[2].opened.contains_key(&open) {
+        net.inject(0, 2, Message::Pull);
+        net.step();
+    }
+    net.lose_nothing();
+    net.log.clear();
+    net.commit(2, Commit { context, ..net.edits(2, key, vec![set("register", "again")]) });
+    assert_eq!(net.count(|envelope| is_forward(envelope) && envelope.to == first), 1);
+}
+
 /// Tests rule ack-level (C1): a write waits only a moment for an owner that has stopped answering;
 /// an end waits until that owner is suspected.
 #[test]

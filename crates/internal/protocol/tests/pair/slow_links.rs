@@ -3,7 +3,9 @@
 use protocol::limits::{
     BATCHES_IN_FLIGHT_MAX, RETRANSMIT_MS_MIN, ROUND_STALL_MS, STALLED_MS, TICK_MS,
 };
-use protocol::{Ack, AckReport, Commit, Envelope, Message, OpenOutcome, Options};
+use protocol::{
+    Ack, AckReport, Commit, Envelope, MembershipCommand, Message, OpenOutcome, Options,
+};
 use session::{Edit, SessionKey};
 
 use crate::support::membership::few_shards;
@@ -13,16 +15,18 @@ fn reliable(options: &mut Options) {
     options.has_reliable_lanes = true;
 }
 
+fn reliable_with_few_shards(options: &mut Options) {
+    few_shards(options);
+    reliable(options);
+}
+
 fn value_of(count: usize) -> Vec<Edit> {
     vec![Edit::SetRegister(name("value"), bytes(count))]
 }
 
 /// Two nodes, and a session that only the first one owns.
 fn with_one_owner() -> (Net, SessionKey) {
-    let mut net = Net::agreed_with(2, 1, 0, |options| {
-        few_shards(options);
-        reliable(options);
-    });
+    let mut net = Net::agreed_with(2, 1, 0, reliable_with_few_shards);
     let key = net.key_owned_by(&[0]);
     net.create(0, key);
     (net, key)
@@ -62,31 +66,49 @@ fn a_node_catches_up_over_a_slow_link_and_gets_each_session_once() {
     assert_eq!(net.node(1).counters().rounds_failed, 0);
 }
 
-/// Tests rule repeat-only-dropped (B7): the members learn of a join before the new node does, so it
-/// drops their first batches. These must not keep later writes from a node that serves alone.
-#[test]
-fn batches_that_a_joining_node_has_dropped_hold_up_no_write() {
-    let mut net = Net::agreed_with(2, 0, 1, |options| {
-        few_shards(options);
-        reliable(options);
-    });
-    net.hold_views();
-    net.join(2);
-    net.deliver_view(&[0, 1]);
-    let newcomer = net.incarnation(2);
-    net.lose(move |envelope| is_deltas(envelope) && envelope.to == newcomer);
+/// The first node fills its window with batches that the third one drops.
+fn fill_window_in_vain(net: &mut Net) {
+    let third = net.incarnation(2);
+    net.lose(move |envelope| is_deltas(envelope) && envelope.to == third);
     for number in 1..=BATCHES_IN_FLIGHT_MAX as u16 {
         let creation = net.creation(0, key(number), Vec::new());
         net.ask(0, creation);
     }
     net.lose_nothing();
-    net.release_views();
-    net.run_until("the new node has caught up", |net| net.node(2).is_authoritative_for(key(0)));
+}
 
+fn assert_next_write_reaches_all(net: &mut Net) {
     let creation = net.creation(0, key(0), Vec::new());
     let receipt = net.commit(0, Commit { level: Ack::All, ..creation });
     assert_eq!(receipt.report, AckReport { asked: 2, got: 2 });
     assert!(matches!(net.open(2, key(0), None), OpenOutcome::Session { .. }));
+}
+
+/// Tests rule repeat-only-dropped (B7): the members learn of a join before the new node does, so it
+/// drops their first batches. These must not keep later writes from a node that serves alone.
+#[test]
+fn batches_that_a_joining_node_has_dropped_hold_up_no_write() {
+    let mut net = Net::agreed_with(2, 0, 1, reliable_with_few_shards);
+    net.hold_views();
+    net.join(2);
+    net.deliver_view(&[0, 1]);
+    fill_window_in_vain(&mut net);
+    net.release_views();
+    net.run_until("the new node has caught up", |net| net.node(2).is_authoritative_for(key(0)));
+    assert_next_write_reaches_all(&mut net);
+}
+
+/// Tests rule repeat-only-dropped (B7): the same for a member that follows a recovery late.
+#[test]
+fn batches_that_a_node_of_the_earlier_generation_has_dropped_hold_up_no_write() {
+    let mut net = Net::agreed_with(3, 0, 0, reliable_with_few_shards);
+    net.hold_views();
+    let survivors = (0..3).map(|host| net.incarnation(host)).collect();
+    net.decide(MembershipCommand::Recover { generation: 2, survivors }).expect("members");
+    net.deliver_view(&[0, 1]);
+    fill_window_in_vain(&mut net);
+    net.release_views();
+    assert_next_write_reaches_all(&mut net);
 }
 
 /// Tests rule pull-repair (R1).
