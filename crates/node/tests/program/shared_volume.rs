@@ -27,13 +27,18 @@ fn a_crash_after_scaling_down_signs_nobody_out() {
         let addresses = free_udp_ports(2).unwrap();
         let mut staying = node_on(volume.path(), &secret, addresses[0], addresses[0]);
         let mut leaving = node_on(volume.path(), &secret, addresses[0], addresses[1]);
-        let (mut survivor, _) = start(staying.env("REPLICA__REPLICATION__MODE", mode));
+        let (mut survivor, survivor_http) = start(staying.env("REPLICA__REPLICATION__MODE", mode));
         let (mut leaver, http) = start(leaving.env("REPLICA__REPLICATION__MODE", mode));
         let mut ada = Client::logged_in(http, "ada").unwrap();
         // A second login ends a session, so all nodes sync their logs before they answer.
         ada.get_ok(http, "/login?user=ada").unwrap();
         leaver.signal(Signal::TERM).unwrap();
         assert_eq!(exit_code(&mut leaver), Some(0), "{}", leaver.errors());
+        wait_until("the survivor is the only member", || {
+            let metrics = Client::new().get(survivor_http, "/metrics");
+            metrics.is_ok_and(|response| response.body.contains("\nreplica_members 1\n"))
+        })
+        .unwrap();
         survivor.kill().unwrap();
 
         let (restarted, http) = start(&mut staying);

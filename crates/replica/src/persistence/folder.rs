@@ -100,15 +100,23 @@ impl Folder {
         Ok(folder)
     }
 
-    /// The folders that nodes may have used in `dir`. None of them is locked yet.
+    /// The folders that nodes have used in `dir`. None of them is locked yet.
     pub(super) fn all_in(dir: &Path) -> Vec<Self> {
         let mut folders = Vec::new();
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            if let Some(Ok(name)) = entry.file_name().to_str().map(str::parse)
-                && entry.path().is_dir()
-                && entry.path().join(LOCK).try_exists().unwrap_or(true)
-            {
-                folders.push(Self::unlocked(dir, name));
+            let Some(Ok(name)) = entry.file_name().to_str().map(str::parse) else { continue };
+            let path = entry.path();
+            match path.join(LOCK).try_exists() {
+                Ok(true) => folders.push(Self::unlocked(dir, name)),
+                Err(error) if error.kind() != ErrorKind::NotADirectory => {
+                    let remedy =
+                        access_remedy(&error, &path).unwrap_or_else(|| "repair it".to_owned());
+                    tracing::warn!(
+                        "cannot open {path:?} ({error}); if a node has saved sessions there, they \
+                         are not restored; {remedy}"
+                    );
+                }
+                Ok(false) | Err(_) => {}
             }
         }
         folders

@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::ErrorKind;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -12,7 +11,7 @@ use session::TokenKeys;
 
 use super::content;
 use super::file::Reader;
-use super::folder::{Folder, access_remedy};
+use super::folder::Folder;
 
 /// The order in which nodes take folders, the highest first.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,21 +32,7 @@ pub(crate) fn take_latest_free(dir: &Path, keys: &TokenKeys) -> Option<Folder> {
         }
     }
     folders.sort_by_cached_key(|folder| Reverse(rank(folder, &written, keys)));
-    for mut folder in folders {
-        match folder.lock() {
-            Ok(()) => return Some(folder),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Err(error) => {
-                let path = folder.path();
-                let remedy = access_remedy(&error, path).unwrap_or_else(|| "repair it".to_owned());
-                tracing::warn!(
-                    "cannot open {path:?} ({error}), so this node restores none of its sessions; \
-                     {remedy}"
-                );
-            }
-        }
-    }
-    None
+    folders.into_iter().find_map(|mut folder| folder.lock().is_ok().then_some(folder))
 }
 
 /// A node that leaves empties its log as it exits, which is after the members that stay have logged
