@@ -133,10 +133,11 @@ impl<H: Host> Keyspace<H> {
             self.expect_expiry_of(key, &entry);
             return Ok(Lookup { entry, is_certain: true });
         }
+        let now = self.now();
         let mut may_have_missed = false;
         let mut local = self.read_local_key(&hash, |local| {
             let found = FoundRecords::among(local, |_| true);
-            may_have_missed = found.records.is_empty()
+            may_have_missed = found.records.iter().all(|record| record.end() <= now)
                 && !found.may_lack
                 && local.may_have_missed(self.arrived().elapsed());
             Some(found)
@@ -155,8 +156,8 @@ impl<H: Host> Keyspace<H> {
         Ok(Lookup { entry, is_certain })
     }
 
-    /// Asks the other owners for a key that this node lacks. Without their answer, the own records
-    /// count, early enough that the command does not fail.
+    /// Asks the other owners for a key that this node lacks or has only as expired. Without their
+    /// answer, the own records count, early enough that the command does not fail.
     // Rule ask-after-silence (N6).
     async fn fetch_missed(&self, database: u8, hash: &KeyHash) -> Option<FoundRecords> {
         let fetch = self.fetch_once(database, hash.record_ids());

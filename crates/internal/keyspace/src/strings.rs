@@ -51,7 +51,7 @@ impl<H: Host> Keyspace<H> {
         self.read_local_key(&KeyHash::of(key), |local| match LocalString::of(key, local) {
             LocalString::Absent => Some(reply(None)),
             LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
-                Some(reply(None))
+                (!local.may_have_missed(Duration::ZERO)).then(|| reply(None))
             }
             LocalString::OnlyRecord(_, data) if self.must_note_read(data) => None,
             LocalString::OnlyRecord(_, data) => Some(reply(Some(record::string(data)))),

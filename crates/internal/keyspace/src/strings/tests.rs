@@ -107,3 +107,16 @@ async fn after_a_pause_a_miss_asks_the_peers_and_needs_no_answer() {
     assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
     assert_eq!(*keys.host().fetches.lock(), 0, "a hit asks nobody");
 }
+
+/// Tests rule ask-after-silence (N6): a peer may have prolonged the key during the pause. A write or
+/// the sweep would end it on all nodes.
+#[tokio::test]
+async fn after_a_pause_a_key_that_looks_expired_asks_the_peers_too() {
+    let keys = TestHost::after_pause().keyspace();
+    keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
+    keys.host().advance_clock(Duration::from_millis(100));
+    *keys.host().fetches.lock() = 0;
+    assert_eq!(keys.get_local(KEY, |_| ()), None);
+    assert_eq!(keys.get(KEY).await, Ok(None));
+    assert_eq!(*keys.host().fetches.lock(), 1);
+}
