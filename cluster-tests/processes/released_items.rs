@@ -325,6 +325,12 @@ async fn release_0982e028(parts: &mut axum::http::request::Parts, name: &replica
     let _ = format!("{name}");
 }
 
+fn release_f057c484(sign_in: replica::SignIn, session: &replica::Session) {
+    let _: replica::SignIn = sign_in.stamp("text").stamp(b"bytes");
+    let _: Result<(), replica::Error> = session.check_stamp("text");
+    let (): () = session.change_stamp("text");
+}
+
 /// The documentation hides these, but they were released.
 async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
     methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys

@@ -2,5 +2,5 @@ apiVersion: v2
 name: replica
 description: Runs your web service with replicated sessions, embedded or in a sidecar.
 type: application
-version: 0.3.5
-appVersion: 0.3.5
+version: 0.3.6
+appVersion: 0.3.6

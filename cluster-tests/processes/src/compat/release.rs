@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 8] = [
+const RELEASES: [ReleaseTraits; 9] = [
+    ReleaseTraits {
+        commit: "f057c4841059b4cec31298c02ad5674c79964e29",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "0982e0289bcd1a843156b836ded0324d1dd9f248",
         wire_version: 7,
