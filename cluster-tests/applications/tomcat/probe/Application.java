@@ -128,6 +128,9 @@ final class Application extends HttpServlet implements HttpSessionListener, Http
                 HttpSession session = request.getSession(false);
                 response.getWriter().print("sorry " + (session == null ? "guest" : session.getAttribute("user")));
                 break;
+            case "/sorry-with-cookies":
+                response.getWriter().print("sorry " + RememberMe.cookiesOf(request).keySet());
+                break;
             case "/sorry-with-session":
                 response.getWriter().print("sorry " + request.getSession().getId());
                 break;

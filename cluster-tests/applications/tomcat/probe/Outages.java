@@ -42,6 +42,9 @@ final class Outages {
         check("two versions give 503", this::twoVersions);
         check("the application's page for 503 is shown", this::ownErrorPage);
         check("an error page that looks for the session is shown", this::errorPageForUser);
+        for (RememberMe.Tokens tokens : RememberMe.Tokens.values()) {
+            check("a failed request leaves remember-me alone, with " + tokens + " tokens", () -> rememberMe(tokens));
+        }
         check("a failed write gives 503 however the response leaves", this::failedWrites);
         check("a failed write gives 503 with HTTP/2 and AJP", this::otherProtocols);
         check("a failed write fails the parallel request that made it", this::parallelWrite);
@@ -144,6 +147,45 @@ final class Outages {
         relay.mode = Relay.Mode.CLOSE;
         for (String page : List.of("run?names", "account", "logo.txt", "missing.txt")) {
             Probe.expect(page + ": 503 sorry guest []", page + ": " + describe(browser.send(A, page)));
+        }
+        relay.mode = Relay.Mode.PASS;
+        Probe.expect("ada", browser.run(A, "get:user"));
+    }
+
+    private void rememberMe(RememberMe.Tokens tokens) throws Exception {
+        for (String cookie : List.of("remember-me", "SPRING_SECURITY_REMEMBER_ME_COOKIE")) {
+            RememberMe filter = new RememberMe(cookie, tokens);
+            Site site = deploy(errorPage("/sorry-with-cookies").andThen(filter::install));
+            Browser phone = filter.newDevice(site);
+            failRememberedUser(filter.newDevice(site), Relay.Mode.CLOSE, "run?names", "logo.txt", "missing.txt");
+            // The node fails after the filter has found the user in the session.
+            failRememberedUser(filter.newDevice(site), Relay.Mode.CLOSE_AT_WRITES, "run?set:cart:lost");
+            failClosedBrowser(filter.newDevice(site));
+            Probe.expect("ada", phone.run(A, "get:user"));
+        }
+    }
+
+    private void failRememberedUser(Browser browser, Relay.Mode outage, String... pages) throws Exception {
+        browser.cookies.put("language", "de");
+        Probe.expect("ada", browser.run(A, "get:user"));
+        relay.mode = outage;
+        List<String> answers = new ArrayList<>();
+        for (String page : pages) {
+            answers.add(describe(browser.send(A, page)));
+        }
+        relay.mode = Relay.Mode.PASS;
+        browser.cookies.remove("JSESSIONID");
+        Probe.expect("ada", browser.run(A, "get:user"));
+        for (String answer : answers) {
+            Probe.expect("503 sorry [JSESSIONID, language] []", answer);
+        }
+    }
+
+    /** The filter signs the user in before the node fails, so the browser must get the new token. */
+    private void failClosedBrowser(Browser browser) throws Exception {
+        relay.mode = Relay.Mode.CLOSE;
+        for (String steps : List.of("get:user", "flush", "async get:user")) {
+            Probe.expect("status 503", browser.run(A, steps));
         }
         relay.mode = Relay.Mode.PASS;
         Probe.expect("ada", browser.run(A, "get:user"));

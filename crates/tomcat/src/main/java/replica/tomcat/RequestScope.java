@@ -1,8 +1,10 @@
 package replica.tomcat;
 
 import jakarta.servlet.DispatcherType;
+import jakarta.servlet.http.Cookie;
 import java.io.IOException;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
@@ -130,6 +132,25 @@ final class RequestScope {
         if (failure == null) {
             failure = cause;
             request.getContext().getLogger().warn(cause.getMessage());
+            hideRememberMeCookies();
+        }
+    }
+
+    /**
+     * The error page finds no session, so Spring Security would sign the user in by such a cookie.
+     * It would replace its stored token, fail to tell the browser, and later take the old token for
+     * a theft. The page still needs the other cookies, such as those for the language and for CSRF.
+     */
+    private void hideRememberMeCookies() {
+        Cookie[] cookies = request.getCookies();
+        if (cookies == null) {
+            return;
+        }
+        request.clearCookies();
+        for (Cookie cookie : cookies) {
+            if (!cookie.getName().toLowerCase(Locale.ROOT).contains("remember")) {
+                request.addCookie(cookie);
+            }
         }
     }
 
