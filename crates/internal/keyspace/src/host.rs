@@ -31,6 +31,9 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// True while sessions may yet return from a log.
     fn may_restore_sessions(&self) -> bool;
 
+    /// See [`Node::is_minority`]. It asks the shard of `key`.
+    fn is_minority(&self, key: SessionKey) -> bool;
+
     /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
 

@@ -148,6 +148,7 @@ impl<H: Host> Keyspace<H> {
         let mut last_seen = yielded_at.unwrap_or(first_seen);
         let mut next_probe = first_seen + self.usual_lease_time();
         while is_wanted() {
+            self.require_majority(hash.0.key())?;
             // A node without a copy of the lease tries while it looks, or it would lose each race.
             let is_held = self.read_local_key(&KeyHash::of(key), |it| Some(it.iter().count() > 0));
             let tries =

@@ -76,6 +76,7 @@ impl<H: Host> Keyspace<H> {
     async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
         let namespace = record::namespace(database);
         let found = loop {
+            self.require_majority(*record_ids_of_slot(slot).start())?;
             let local = self.read_local_slot(slot, |local| {
                 FoundRecords::among(local, |data| record::is_in_namespace(data, &namespace))
             });
@@ -107,6 +108,10 @@ impl<H: Host> Keyspace<H> {
         self.in_time(async {
             loop {
                 let Lookup { entry, is_certain } = self.look_up(key, needs).await?;
+                // The majority may have created or prolonged the key, unless its deletion is final.
+                if !is_certain || !(entry.exists() || entry.is_write_blocked) {
+                    self.require_majority(KeyHash::of(key).0.key())?;
+                }
                 if is_certain {
                     self.note_read(&entry);
                     return Ok(entry);
@@ -115,6 +120,12 @@ impl<H: Host> Keyspace<H> {
             }
         })
         .await
+    }
+
+    /// Fails while this node refuses writes. That may last for hours, so no command waits for its end.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) fn require_majority(&self, id: RecordId) -> Result<()> {
+        if self.host().is_minority(id) { Err(KeyspaceError::NotReady) } else { Ok(()) }
     }
 
     /// Gives up on a read before the client does. Every command begins with a read, so the write of
@@ -188,6 +199,7 @@ impl<H: Host> Keyspace<H> {
                 Err(KeyspaceError::NotReady) if !self.host().is_closed() => {}
                 fetched => return fetched,
             }
+            self.require_majority(*ids.start())?;
             sleep(LOOKUP_RETRY_INTERVAL).await;
         }
     }

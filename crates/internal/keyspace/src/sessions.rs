@@ -124,11 +124,11 @@ impl<H: Host> LocalRecords<'_, H> {
     }
 
     /// True if other owners may have records from a time in which this node heard from no peer,
-    /// and a command of this age should ask for them.
+    /// and a command of this age should ask for them. A minority may miss records at any time.
     pub(crate) fn may_have_missed(&self, age: Duration) -> bool {
         let now = self.host.local_time();
         let began = now.minus(age.as_millis() as u64);
-        self.node.may_have_missed_sessions(*self.ids.start(), began, now)
+        self.node.is_minority() || self.node.may_have_missed_sessions(*self.ids.start(), began, now)
     }
 
     /// True if a record continues a key that was deleted. It does not count, and the sweep ends it.

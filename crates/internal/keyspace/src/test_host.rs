@@ -168,6 +168,10 @@ impl Host for TestHost {
         false
     }
 
+    fn is_minority(&self, _: SessionKey) -> bool {
+        self.node.lock().is_minority()
+    }
+
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
         self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
     }

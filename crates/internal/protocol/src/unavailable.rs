@@ -14,7 +14,9 @@
 //! the range is complete        a log that the whole cluster needs, another cluster, an absent owner
 //! ```
 //!
-//! For a node that refuses writes, the majority is another cluster in the claims of a loss.
+//! For a node that refuses writes, the majority is another cluster in the claims of a loss, and in
+//! "there is no such session". Its ranges count as complete, so that what it holds stays readable:
+//! their reader asks [`Node::is_minority`](crate::Node::is_minority) before it calls a key absent.
 //!
 //! The other causes keep a read or a commit from finishing, or concern all shards; the driver knows
 //! the latter.
@@ -188,7 +190,7 @@ impl OutsideHolders {
                 .or(other_cluster)
                 .or_else(|| self.absent_member(cluster, now, |_| true))
                 .or(majority),
-            Claim::NoSuchSession => needed_logs,
+            Claim::NoSuchSession => needed_logs.or(majority),
             Claim::WritesLost(writes) if writes.is_empty() => None,
             // A recovery may keep only a minority, which lacks even writes with all their
             // acknowledgements.
@@ -368,7 +370,7 @@ mod tests {
         holders.is_minority = true;
         let other = Some(UnavailableReason::OtherCluster);
         let later = NOW.plus(RETURN_WITHIN_MS);
-        assert_eq!(reasons(&holders, &cluster, later), [None, other, None, other, None]);
+        assert_eq!(reasons(&holders, &cluster, later), [None, other, other, other, None]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod features;
 mod lifetimes;
 mod logins;
 mod logouts;
+mod minority;
 mod restores;
 mod routes;
 mod scripted;

@@ -65,6 +65,13 @@ impl Replica {
         self.shared.membership.as_ref().is_some_and(MembershipHandle::lacks_logs)
     }
 
+    /// True if this node refuses writes, so that other nodes may have prolonged the session `id`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_minority(&self, id: &SessionId) -> bool {
+        self.shared.driver.is_minority(id.key())
+    }
+
     /// For a logout with an id that a parallel request has replaced: ends the session that
     /// [continues](Session::continue_from) it, if that began in the last minute.
     ///

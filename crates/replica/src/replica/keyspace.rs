@@ -146,6 +146,10 @@ impl Host for Replica {
         self.shared.driver.may_restore_sessions()
     }
 
+    fn is_minority(&self, key: SessionKey) -> bool {
+        self.shared.driver.is_minority(key)
+    }
+
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
         self.shared.driver.read_own_copies(key, read)
     }

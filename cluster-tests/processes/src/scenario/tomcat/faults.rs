@@ -13,6 +13,7 @@ use crate::client::Response;
 use crate::cluster::Nodes as _;
 use crate::process::Signal;
 use crate::scenario::ScenarioReport;
+use crate::scenario::load_test::start_founders;
 use crate::tomcat::START_TIMEOUT;
 use crate::wait::{IsOver, in_background, run_for, wait_until};
 
@@ -57,6 +58,28 @@ pub(super) fn a_node_that_cannot_answer_gives_503(site: &mut Site) -> Result<()>
     browser.expect_everywhere("get?k=user", "kim")?;
     // Its connections still lead to the process before.
     pooled.expect(VICTIM, "set?k=user&v=kit", "kim")
+}
+
+/// It leaves only one node running.
+pub(super) fn a_node_without_a_majority_signs_nobody_out(site: &mut Site) -> Result<()> {
+    // No node has this session after the restart, so it looks like one from beyond a cut.
+    let mut unknown = site.log_in(0, "lee")?;
+    site.cluster.kill_together(&Vec::from_iter(0..NODES))?;
+    for node in 0..NODES {
+        site.cluster.set_variables(node, [("REPLICA__CLUSTER__EXPECT", NODES.to_string())]);
+        site.cluster.set_variables(node, [("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse".into())]);
+    }
+    start_founders(&mut site.cluster, NODES)?;
+    let mut held = site.log_in(1, "max")?;
+    unknown.clone().expect(0, "get?k=user", "nobody")?;
+    site.cluster.kill_together(&[1, 2])?;
+    let refuses =
+        || site.cluster.status(0).is_ok_and(|it| it.to_string().contains("1 of 3 members"));
+    wait_until("the last node refuses writes", refuses)?;
+    for path in ["get?k=user", "logout"] {
+        expect_unavailable(&unknown.get(0, path)?)?;
+    }
+    held.expect(0, "get?k=user", "max")
 }
 
 fn expect_unavailable(response: &Response) -> Result<()> {

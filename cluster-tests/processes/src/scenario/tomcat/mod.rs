@@ -58,6 +58,10 @@ pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     if let Err(error) = restarted.context("a crash and a rolling restart") {
         report.fail(format!("{error:#}"));
     }
+    run.status.step("a minority");
+    if let Err(error) = faults::a_node_without_a_majority_signs_nobody_out(&mut site) {
+        report.fail(format!("a minority: {error:#}"));
+    }
     report
         .note(format!("{} checks, a crash, and a restart of {restarts} of {NODES}", checks.len()));
     if !report.has_passed() {

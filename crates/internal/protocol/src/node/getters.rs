@@ -74,6 +74,13 @@ impl Node {
         self.outside_holders.why_uncertain(Claim::SessionLost, &self.cluster, now)
     }
 
+    /// True while this node refuses writes. The majority may create and prolong sessions meanwhile.
+    // Rule unknown-is-not-absent (V16).
+    #[must_use]
+    pub const fn is_minority(&self) -> bool {
+        self.outside_holders.is_minority
+    }
+
     /// True if sessions that no owner has may exist in the slot of `key`.
     // Rule range-reads (N5).
     #[must_use]

@@ -113,6 +113,11 @@ impl Driver {
         self.read_shard(key, |node| node.owns(key)) == Some(true)
     }
 
+    /// See [`Node::is_minority`]. All shards know it; `key` spreads the callers over their locks.
+    pub(crate) fn is_minority(&self, key: SessionKey) -> bool {
+        self.read_shard(key, Node::is_minority) == Some(true)
+    }
+
     /// Runs a write command, unless this node refuses writes.
     pub(super) fn ask_to_write(
         &self,
