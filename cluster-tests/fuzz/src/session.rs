@@ -21,14 +21,14 @@ pub fn token(bytes: &[u8]) -> bool {
         if let Ok(id) = text.parse::<SessionId>() {
             assert_eq!(id.to_cookie(), text);
         }
-        if let Ok(token) = keys.verify(KEY, text) {
-            assert_eq!(keys.sign(KEY, &token), text);
+        if let Ok((token, side)) = keys.verify_with_side(KEY, text) {
+            assert_eq!(keys.sign_with_side(KEY, &token, side), text);
         }
     }
     let text = signed(bytes);
-    let verified = keys.verify(KEY, &text);
+    let verified = keys.verify_with_side(KEY, &text);
     match &verified {
-        Ok(token) => assert_eq!(keys.sign(KEY, token), text),
+        Ok((token, side)) => assert_eq!(keys.sign_with_side(KEY, token, *side), text),
         Err(error) => assert_ne!(*error, TokenError::Forged, "the signature is valid"),
     }
     verified.is_ok()

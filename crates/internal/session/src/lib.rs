@@ -44,6 +44,7 @@ mod packing;
 mod refresh_token;
 pub mod reserved;
 mod set;
+mod side;
 mod state;
 mod time;
 mod timestamp;
@@ -68,6 +69,7 @@ pub use limits::{
 pub use name::{AttributeName, NameError, UserName};
 pub use refresh_token::{RefreshSecret, RefreshVerdict, StoredRefreshToken};
 pub use set::OrSet;
+pub use side::{Side, SideStanding};
 pub use state::{EndReason, RECORD_USER_PREFIX, Session, SessionHeader, SessionState, Tombstone};
 pub use time::Time;
 pub use timestamp::{HybridTime, Timestamp};

@@ -8,13 +8,15 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 use crate::limits::TOKEN_ENTRIES_MAX;
-use crate::{HybridTime, Incarnation, SessionKey, Time, VersionVector};
+use crate::{HybridTime, Incarnation, SessionKey, Side, Time, VersionVector};
 
 const LAYOUT: u8 = 1;
+/// A [`Side`] follows the head. Releases before 0.3.6 ignore such a token (rule K4).
+const LAYOUT_WITH_SIDE: u8 = 2;
 const HEAD_BYTES: usize = 1 + 6;
 const ENTRY_BYTES: usize = 16;
 const MAC_BYTES: usize = 16;
-const BYTES_MAX: usize = HEAD_BYTES + TOKEN_ENTRIES_MAX * ENTRY_BYTES + MAC_BYTES;
+const BYTES_MAX: usize = HEAD_BYTES + Side::BYTES + TOKEN_ENTRIES_MAX * ENTRY_BYTES + MAC_BYTES;
 
 /// The version vector that a client has seen, which makes it read its own writes on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,11 +56,25 @@ impl TokenKeys {
     /// kB for 64. Beyond that the oldest entries are dropped.
     #[must_use]
     pub fn sign(&self, key: SessionKey, token: &VersionToken) -> String {
+        self.sign_with_side(key, token, None)
+    }
+
+    /// The same from a node that may miss other nodes. A side adds 16 characters.
+    #[must_use]
+    pub fn sign_with_side(
+        &self,
+        key: SessionKey,
+        token: &VersionToken,
+        side: Option<Side>,
+    ) -> String {
         let mut version = token.version.clone();
         version.keep_newest(TOKEN_ENTRIES_MAX);
         let mut bytes = Vec::with_capacity(HEAD_BYTES + version.len() * ENTRY_BYTES + MAC_BYTES);
-        bytes.push(LAYOUT);
+        bytes.push(if side.is_some() { LAYOUT_WITH_SIDE } else { LAYOUT });
         bytes.extend_from_slice(&token.may_expire.0.min((1 << 48) - 1).to_be_bytes()[2..]);
+        if let Some(side) = side {
+            side.encode_into(&mut bytes);
+        }
         for (incarnation, hlc) in version.iter() {
             bytes.extend_from_slice(&incarnation.0.to_be_bytes());
             bytes.extend_from_slice(&hlc.0.to_be_bytes());
@@ -73,6 +89,18 @@ impl TokenKeys {
     /// # Errors
     /// The value is not such a token. Treat the cookie as absent, and count it.
     pub fn verify(&self, key: SessionKey, text: &str) -> Result<VersionToken, TokenError> {
+        Ok(self.verify_with_side(key, text)?.0)
+    }
+
+    /// The same with the side of the node that has signed the token, if the token names one.
+    ///
+    /// # Errors
+    /// As for [`verify`](Self::verify).
+    pub fn verify_with_side(
+        &self,
+        key: SessionKey,
+        text: &str,
+    ) -> Result<(VersionToken, Option<Side>), TokenError> {
         if text.len() > BYTES_MAX.div_ceil(3) * 4 {
             return Err(TokenError::Malformed);
         }
@@ -122,12 +150,18 @@ impl fmt::Debug for TokenKeys {
     }
 }
 
-fn parse(body: &[u8]) -> Result<VersionToken, TokenError> {
+fn parse(body: &[u8]) -> Result<(VersionToken, Option<Side>), TokenError> {
     let number = |bytes: &[u8]| bytes.iter().fold(0, |n, byte| (n << 8) | u64::from(*byte));
-    if body.len() < HEAD_BYTES || body[0] != LAYOUT {
+    if body.len() < HEAD_BYTES || !matches!(body[0], LAYOUT | LAYOUT_WITH_SIDE) {
         return Err(TokenError::Layout);
     }
-    let (head, entries) = body.split_at(HEAD_BYTES);
+    let (head, mut entries) = body.split_at(HEAD_BYTES);
+    let mut side = None;
+    if head[0] == LAYOUT_WITH_SIDE {
+        let (encoded, rest) = entries.split_first_chunk().ok_or(TokenError::Malformed)?;
+        side = Some(Side::decode(*encoded).ok_or(TokenError::Malformed)?);
+        entries = rest;
+    }
     if entries.len() % ENTRY_BYTES != 0 {
         return Err(TokenError::Malformed);
     }
@@ -135,7 +169,7 @@ fn parse(body: &[u8]) -> Result<VersionToken, TokenError> {
         .chunks_exact(ENTRY_BYTES)
         .map(|entry| (Incarnation(number(&entry[..8])), HybridTime(number(&entry[8..]))));
     let version = VersionVector::from_sorted(entries).map_err(|_| TokenError::Malformed)?;
-    Ok(VersionToken { version, may_expire: Time(number(&head[1..])) })
+    Ok((VersionToken { version, may_expire: Time(number(&head[1..])) }, side))
 }
 
 /// Why a version token is invalid.
@@ -176,6 +210,23 @@ mod tests {
             assert!(text.len() <= max, "{writers} writers: {}", text.len());
             let read = keys("a").verify(key, &text).expect("own token");
             assert_eq!(read.version.len() as u64, writers.min(64));
+        }
+    }
+
+    #[test]
+    fn a_token_carries_the_side_of_its_signer() {
+        let key = SessionKey([3; 16]);
+        let side = Side {
+            standing: crate::SideStanding::Minority,
+            nodes: 300,
+            is_established: true,
+            oldest: Incarnation(1 << 53),
+            is_lasting: false,
+        };
+        for writers in [0, 1, 64] {
+            let text = keys("a").sign_with_side(key, &token(writers), Some(side));
+            assert_eq!(text.len(), keys("a").sign(key, &token(writers)).len() + 16);
+            assert_eq!(keys("a").verify_with_side(key, &text), Ok((token(writers), Some(side))));
         }
     }
 
