@@ -13,7 +13,7 @@ const CRATES: [Layers; 2] = [
         "limits counters violation ack range session_events wire_version retry_budget codec \
          membership liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends outbox reporter unsynced commit repair handoff memory capacity read \
-         node",
+         node withdrawal",
     ),
     (
         "crates/replica/src/",

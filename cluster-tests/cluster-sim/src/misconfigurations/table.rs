@@ -83,6 +83,7 @@ pub(super) const MISCONFIGURATIONS: &[Misconfiguration] = &[
     deploy(&[("cluster.voters", "1")]),
     deploy(&[("cluster.voter_replace_after", "'1s'")]),
     deploy(&[("cluster.return_within", "'0s'")]),
+    deploy(&[("cluster.withdraw_when_split", "false")]),
     deploy(&[("cluster.without_majority", "'refuse'"), ("cluster.expect", "30")]),
     deploy(&[
         ("cluster.members", "{members}"),

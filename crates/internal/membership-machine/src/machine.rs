@@ -106,6 +106,11 @@ impl MembershipMachine {
         self.known.cluster.snapshot()
     }
 
+    /// The number of members, and of the nodes that this node misses. They may run beyond a split.
+    pub fn expected_nodes(&self) -> usize {
+        self.progress.expected_nodes(&self.known)
+    }
+
     /// Where a proposal goes; `None` if there is no leader to ask.
     pub fn route(&self) -> Option<Route> {
         self.known.route()

@@ -85,6 +85,11 @@ impl MissingNodes {
         self.failed.iter().any(|failed| failed.is_missing)
     }
 
+    /// The number of missing members and unanswered seeds, overdue or not.
+    pub(crate) fn count(&self) -> usize {
+        self.failed.iter().filter(|failed| failed.is_missing).count() + self.unanswered.len()
+    }
+
     /// True if an entry of `failed` is not replaced.
     pub(crate) fn has_shrunk(&self) -> bool {
         self.failed.iter().any(|failed| failed.size_before.is_some())

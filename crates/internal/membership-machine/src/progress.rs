@@ -117,6 +117,14 @@ impl ProgressReporter {
         progress
     }
 
+    /// The members, and the nodes that should be members.
+    pub(crate) fn expected_nodes(&self, known: &Knowledge) -> usize {
+        let nodes = known.cluster.members().len() + known.missing.count();
+        // A mistyped seed has no address, or a closed one. It stands for one node at least.
+        let may_have_wrong_seed = !self.has_met_peer && known.seeds.missing().is_some();
+        if may_have_wrong_seed { nodes.max(2) } else { nodes }
+    }
+
     fn isolation(&self, known: &Knowledge, forwarding: Option<SocketAddr>) -> Option<String> {
         // It is published before this node is a member, or `/health` would be `ok` for a moment.
         known.cluster.view()?;

@@ -32,6 +32,7 @@
 //! `docs/internals/protocol.md` defines the rules that the code cites.
 //!
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
+//! So does [`Withdrawal`], which decides whether the node serves during a network split.
 
 mod ack;
 mod capacity;
@@ -68,6 +69,7 @@ mod users;
 mod violation;
 pub mod wire;
 mod wire_version;
+mod withdrawal;
 
 pub use ack::{Ack, AckReport};
 pub use capacity::SurplusGuard;
@@ -94,3 +96,4 @@ pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
 pub use unavailable::UnavailableReason;
 pub use violation::Violation;
+pub use withdrawal::{Reach, Withdrawal};

@@ -79,6 +79,8 @@ pub enum UnavailableReason {
         /// The number of members.
         members: usize,
     },
+    /// This process refuses writes, because a higher side of a split serves (rule G13).
+    Withdrawn,
     /// This process is about to stop.
     Draining,
     /// No owner has accepted a commit before its deadline (rule N2).
@@ -123,6 +125,9 @@ impl fmt::Display for UnavailableReason {
                 f,
                 "this node reaches {reached} of {members} members, itself included, and refuses \
                  writes without a majority"
+            ),
+            Self::Withdrawn => f.write_str(
+                "this node has withdrawn, because nodes that it cannot reach serve its visitors",
             ),
             Self::Draining => f.write_str("draining"),
             Self::NoCoordinator => {

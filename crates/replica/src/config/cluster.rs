@@ -53,6 +53,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
     let without_majority =
         checker.get("cluster.without_majority").unwrap_or(WithoutMajority::Serve);
     let expect = expect(checker, seeds.len(), !fixed.is_empty(), without_majority);
+    let withdraw_when_split = checker.get("cluster.withdraw_when_split").unwrap_or(true);
     let voters = checker.get("cluster.voters").unwrap_or(5);
     if ![1, 3, 5].contains(&voters) {
         checker.refuse("cluster.voters", Fault::must_be("1, 3 or 5"));
@@ -71,6 +72,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
         voter_replace_after,
         return_within,
         without_majority,
+        withdraw_when_split,
         members: members?,
     })
 }

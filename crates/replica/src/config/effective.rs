@@ -75,6 +75,7 @@ impl Config {
             "cluster.voter_replace_after" => duration(cluster.voter_replace_after),
             "cluster.return_within" => duration(cluster.return_within),
             "cluster.without_majority" => choice(cluster.without_majority),
+            "cluster.withdraw_when_split" => cluster.withdraw_when_split.to_string(),
 
             "replication.mode" if replication.copies == Copies::All => text("all-to-all"),
             "replication.mode" => text("primary-backup"),

@@ -58,6 +58,9 @@ pub struct ClusterSection {
     pub return_within: Duration,
     /// Behaviour of a node that does not reach a majority of the members.
     pub without_majority: WithoutMajority,
+    /// Whether a node leaves the load balancer when its visitors prove that the network is split,
+    /// and that a larger side serves them.
+    pub withdraw_when_split: bool,
     /// Names and addresses of all members, including this node, if the configuration fixes them.
     /// Empty if they are agreed at run time.
     pub members: BTreeMap<NodeName, Address>,

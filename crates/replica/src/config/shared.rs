@@ -13,6 +13,9 @@ use super::{AtMax, Config, Program, WithoutAllLogs, WithoutMajority};
 pub(crate) const VOTERS: &str = "cluster.voters";
 pub(crate) const RETURN_WITHIN: &str = "cluster.return_within";
 
+/// Releases that cannot read the side in a version token do not announce this key.
+pub(crate) const WITHDRAW_WHEN_SPLIT: &str = "cluster.withdraw_when_split";
+
 /// A longer value is replaced by its hash, so that all values fit into a profile.
 const VALUE_BYTES_MAX: usize = 128;
 
@@ -38,6 +41,7 @@ impl Config {
             (VOTERS, cluster.voters.to_string()),
             (RETURN_WITHIN, duration(cluster.return_within)),
             ("cluster.without_majority", without_majority.to_owned()),
+            (WITHDRAW_WHEN_SPLIT, cluster.withdraw_when_split.to_string()),
             ("replication.ack_required", replication.ack_required.to_string()),
             ("session.idle_timeout", duration(session.idle_timeout)),
             ("session.anonymous_idle_timeout", duration(session.anonymous_idle_timeout)),

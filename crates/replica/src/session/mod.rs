@@ -403,7 +403,7 @@ impl Session {
     #[must_use]
     pub fn token(&self) -> Option<String> {
         let working = self.working();
-        Some(self.repository().sign(working.found.key()?, &working.version_token()?))
+        Some(self.repository().sign_with_side(working.found.key()?, &working.version_token()?))
     }
 }
 

@@ -44,7 +44,7 @@ impl Session {
     ) -> Self {
         let key = id.key();
         // Rule ignore-bad-tokens (K4).
-        let version_token = version_token.and_then(|text| repository.verify_sent(key, text));
+        let version_token = version_token.and_then(|text| repository.verify_visitor(key, text));
         let mut seen = version_token.as_ref().map(|it| it.version.clone()).unwrap_or_default();
         let mut working = match repository.load_any(key, version_token.clone()).await {
             Ok(Loaded::Session { data, lost }) => {

@@ -65,8 +65,14 @@ impl Repository {
 
     // --- version tokens ---
 
+    /// For CSRF tokens and refresh tokens, which every release must be able to read.
     pub(crate) fn sign(&self, key: SessionKey, version_token: &VersionToken) -> String {
         self.keys.read().sign(key, version_token)
+    }
+
+    /// For the version token of a session. It tells other nodes of a split.
+    pub(crate) fn sign_with_side(&self, key: SessionKey, version_token: &VersionToken) -> String {
+        self.keys.read().sign_with_side(key, version_token, self.driver.side())
     }
 
     /// The version token in `text`, if this cluster has signed it for `key`.
@@ -81,6 +87,16 @@ impl Repository {
             self.driver.meters.tokens_refused.count();
         }
         verified
+    }
+
+    /// Like `verify_sent`, for a text from [`sign_with_side`](Self::sign_with_side).
+    pub(crate) fn verify_visitor(&self, key: SessionKey, text: &str) -> Option<VersionToken> {
+        let Ok((version_token, side)) = self.keys.read().verify_with_side(key, text) else {
+            self.driver.meters.tokens_refused.count();
+            return None;
+        };
+        self.driver.note_visitor(key, &version_token, side);
+        Some(version_token)
     }
 
     // --- reads ---

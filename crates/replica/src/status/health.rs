@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use protocol::UnavailableReason;
 
 use crate::cluster::clock::wrong_clock;
+use crate::cluster::driver::withdrawn_message;
 use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::replica::Replica;
 use crate::status::risks::{Risk, RiskKind, find_risks};
@@ -61,6 +62,9 @@ impl Health {
             UnavailableReason::NoMajority { .. } => Self::Unhealthy {
                 reason: with(lockout).unwrap_or_else(|| format!("{cause} {MAJORITY_REMEDY}")),
             },
+            UnavailableReason::Withdrawn => {
+                Self::Unhealthy { reason: with(lockout).unwrap_or_else(withdrawn_message) }
+            }
             UnavailableReason::Paused
             | UnavailableReason::CatchingUp { .. }
             | UnavailableReason::Logs

@@ -30,7 +30,7 @@ fn every_cause_of_a_503_has_a_row() {
         SilentMember, AbsentMember, OtherCluster, MergingMembers, Logs, NoAnswer, UncheckedClock,
         WrongClock { cluster_ahead_ms: 2_500, members: 3 }, CatchingUp { members: 2 }, Overloaded,
         FailingDisk, Joining, FirstMember, Paused, NoMajority { reached: 1, members: 3 }, Draining,
-        NoCoordinator, NoSecondOwner, SkewedTimestamps, UnprovenLogouts,
+        NoCoordinator, NoSecondOwner, SkewedTimestamps, UnprovenLogouts, Withdrawn,
     );
     for reason in reasons {
         assert_has_row("A request gets 503", &reason.to_string());

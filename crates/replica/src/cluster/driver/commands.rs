@@ -43,6 +43,11 @@ impl Driver {
         let is_local = matches!(pending, Pending::Answered(_));
         let reason = match pending.answer().await {
             Some(Event::Opened(_, OpenOutcome::Unavailable(reason))) => reason,
+            Some(Event::Opened(_, OpenOutcome::NotFound))
+                if token.as_ref().is_some_and(|token| self.may_live_on_other_side(token)) =>
+            {
+                UnavailableReason::OtherCluster
+            }
             Some(Event::Opened(_, opened)) => return (opened, is_local),
             _ => UnavailableReason::Joining,
         };
@@ -128,6 +133,9 @@ impl Driver {
             && let Some(reason) = self.majority.unavailable_reason()
         {
             return Pending::Refused(reason);
+        }
+        if self.is_withdrawn() {
+            return Pending::Refused(UnavailableReason::Withdrawn);
         }
         self.ask(key, command)
     }

@@ -88,6 +88,7 @@ impl Driver {
                 None => {}
             }
             self.match_connections(cluster, now);
+            self.review_withdrawal(cluster, now);
         });
         self.log_catch_up();
         self.update_synced();

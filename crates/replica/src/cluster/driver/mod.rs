@@ -25,6 +25,7 @@ mod surplus;
 mod tick;
 mod time;
 mod unavailable;
+mod withdrawal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -55,6 +56,8 @@ pub(crate) use self::session_events::Report;
 use self::shard::{Output, Shard};
 pub(crate) use self::surplus::EVICTED;
 pub(crate) use self::tick::FULL;
+use self::withdrawal::SharedWithdrawal;
+pub(crate) use self::withdrawal::withdrawn_message;
 use crate::cluster::clock::Clock;
 use crate::cluster::majority::Majority;
 use crate::cluster::meters::Meters;
@@ -83,6 +86,7 @@ pub(crate) struct Driver {
     pub(crate) peers: PeerDirectory,
     profiles: Mutex<Profiles>,
     pub(crate) majority: Majority,
+    withdrawal: SharedWithdrawal,
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<Arc<LogControl>>,
@@ -165,6 +169,7 @@ impl Driver {
             peers,
             profiles: Mutex::new(profiles),
             majority: Majority::new(config.cluster().without_majority),
+            withdrawal: SharedWithdrawal::new(config),
             meters: Meters::default(),
             log,
             standing: watch::Sender::default(),

@@ -47,6 +47,7 @@ impl Driver {
             }
             // The next connection starts with a clean record.
             lost.iter().for_each(|name| cluster.liveness.handle_down(name));
+            self.review_withdrawal(cluster, now);
         });
         for name in lost {
             if let Ok(peer) = name.0.parse() {
@@ -85,13 +86,11 @@ impl Driver {
             let mut cluster = self.peers.cluster();
             // A process that is not a member accepts no writes anyway.
             let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
-            let mut answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
-            answering.insert(own);
             let members = cluster.view.members.len().max(self.majority.former_members());
-            let incarnations: BTreeSet<Incarnation> =
-                cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
-            let reached = incarnations.intersection(&answering).count();
+            let reached = cluster.reached_members(own).len();
             if reached < members {
+                let incarnations =
+                    cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
                 // In a large cluster, distant members send no heartbeats, so probe them.
                 cluster.liveness.ask(&incarnations, self.clock.now());
             }

@@ -28,6 +28,7 @@ impl Driver {
         self.pause_reason()
             .or_else(|| self.clock_reason())
             .or_else(|| self.majority.unavailable_reason())
+            .or_else(|| self.is_withdrawn().then_some(UnavailableReason::Withdrawn))
             .or_else(|| self.catch_up_reason())
             .or_else(|| self.hold_reason())
     }
@@ -54,7 +55,7 @@ impl Driver {
         self.shards[0].lock().node.unavailable_reason(self.clock.now())
     }
 
-    fn pause_reason(&self) -> Option<UnavailableReason> {
+    pub(super) fn pause_reason(&self) -> Option<UnavailableReason> {
         let all_answer = || self.unreachable_members().is_empty();
         self.pause_recovery
             .lock()

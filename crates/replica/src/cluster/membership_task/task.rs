@@ -178,6 +178,7 @@ impl MembershipTask {
             problem.filter(|it| it.prevents_links()).map(|it| it.to_string())
         });
         self.progress.send_replace(progress);
+        self.driver.expect_nodes(self.machine.expected_nodes());
 
         // Rule idle-nodes-skip-ticks (D18).
         let idle_until = self.machine.idle_until();
@@ -416,6 +417,7 @@ impl MembershipTask {
             }
             Action::PassViewOn(view) => {
                 driver.hold_requests(true);
+                driver.expect_nodes(self.machine.expected_nodes());
                 driver.handle_view(&view);
                 // The view says which of the connected processes are members.
                 self.observe();

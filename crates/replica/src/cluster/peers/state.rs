@@ -1,6 +1,6 @@
 //! The current view, and which processes of its members are connected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{Liveness, MemberName, View};
 use session::{Incarnation, Time};
@@ -39,6 +39,13 @@ impl ClusterState {
         let is_continued = view.generation == self.view.generation;
         self.replaced.retain(|name, _| is_continued && after.contains_key(name));
         self.view = view.clone();
+    }
+
+    /// The members that answer, and the member `own`, which is this process.
+    pub(crate) fn reached_members(&self, own: Incarnation) -> BTreeSet<Incarnation> {
+        let answering: BTreeSet<Incarnation> = self.liveness.answering().collect();
+        let members = self.view.members.iter().filter_map(|member| member.incarnation);
+        members.filter(|member| *member == own || answering.contains(member)).collect()
     }
 
     /// True if another process of that name has replaced the one with this start number.

@@ -9,7 +9,7 @@ use protocol::{Member, MemberName, NodeProfile, UnavailableReason, View};
 use transport::CertificateProblem;
 
 use super::{Risk, RiskKind};
-use crate::cluster::driver::{EVICTED, FULL};
+use crate::cluster::driver::{EVICTED, FULL, withdrawn_message};
 use crate::config::EMPTY_SEEDS;
 
 /// Zones are uneven if a member holds this many times its share. Three nodes in two zones stay
@@ -36,6 +36,7 @@ pub(crate) struct Facts {
     /// True for a fixed member that cannot hold the sessions of a larger one.
     pub(super) is_too_small: bool,
     pub(super) has_evicted_users: bool,
+    pub(super) is_withdrawn: bool,
     pub(super) has_log: bool,
     pub(super) log_problem: Option<String>,
     pub(super) certificate: Option<CertificateProblem>,
@@ -56,6 +57,7 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
     let stuck = if lockout.is_some() { None } else { progress.stuck.clone() };
     let candidates = [
         (RiskKind::Certificate, lockout),
+        (RiskKind::Withdrawn, facts.is_withdrawn.then(withdrawn_message)),
         (RiskKind::Persistence, progress.restore.problem().or_else(|| facts.log_problem.clone())),
         (RiskKind::NoQuorum, stuck),
         (RiskKind::Seeds, useless_seeds(facts)),

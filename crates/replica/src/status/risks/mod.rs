@@ -66,6 +66,8 @@ pub enum RiskKind {
     NoRoom,
     /// A stop should wait: sessions are moving, or a node does not answer.
     Unsettled,
+    /// The network is split, and a larger side serves the visitors. This node is not ready.
+    Withdrawn,
 }
 
 impl RiskKind {
@@ -85,6 +87,7 @@ impl RiskKind {
         Self::SettingsDiffer,
         Self::RedisMove,
         Self::Unavailable,
+        Self::Withdrawn,
     ];
 
     /// Its name in the status and in the metric.
@@ -108,6 +111,7 @@ impl RiskKind {
             Self::LastCopy => "last_copy",
             Self::NoRoom => "no_room",
             Self::Unsettled => "unsettled",
+            Self::Withdrawn => "withdrawn",
         }
     }
 

@@ -46,7 +46,7 @@ fn troubled_clusters() -> Vec<Facts> {
         Facts { expect: 2, has_empty_seeds_variable: true, ..cluster(1, Copies::All) },
         cluster(1, TWO),
         Facts { silent: ["n3".into()].into(), ..healthy() },
-        Facts { is_full: true, has_evicted_users: true, ..healthy() },
+        Facts { is_full: true, has_evicted_users: true, is_withdrawn: true, ..healthy() },
         Facts { recent_unavailable: Some(UnavailableReason::NoAnswer), ..healthy() },
     ];
     for problem in [

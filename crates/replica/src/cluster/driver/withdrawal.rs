@@ -1,0 +1,123 @@
+//! Tells the [`Withdrawal`] of this node whom it reaches and who visits it, and carries out what it
+//! decides.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use protocol::{Reach, UnavailableReason, Withdrawal};
+use session::{SessionKey, Side, Time, VersionToken};
+
+use super::Driver;
+use crate::cluster::peers::ClusterState;
+use crate::config::{Config, WithoutMajority, shared};
+
+/// Follows the text of [`UnavailableReason::Withdrawn`].
+const WITHDRAWN_REMEDY: &str = "open the UDP port between the nodes, or correct cluster.seeds. \
+    This node returns when it reaches the others, or after two minutes without a sign of them \
+    (cluster.withdraw_when_split)";
+
+/// Why a node has withdrawn, and what to do.
+pub(crate) fn withdrawn_message() -> String {
+    format!("{}: {WITHDRAWN_REMEDY}", UnavailableReason::Withdrawn)
+}
+
+/// The [`Withdrawal`], and copies of its state that a request reads without a lock.
+pub(super) struct SharedWithdrawal {
+    is_enabled: bool,
+    /// Lock it last.
+    machine: Mutex<Withdrawal>,
+    /// The members and the missing nodes, as the membership task counts them.
+    expected_nodes: AtomicUsize,
+    /// False while the machine has no side, and so takes no interest in requests.
+    has_side: AtomicBool,
+    is_withdrawn: AtomicBool,
+}
+
+impl SharedWithdrawal {
+    pub(super) fn new(config: &Config) -> Self {
+        let cluster = config.cluster();
+        // With `Refuse`, a minority needs no proof.
+        let serves = cluster.without_majority == WithoutMajority::Serve;
+        Self {
+            is_enabled: cluster.withdraw_when_split && serves,
+            machine: Mutex::default(),
+            expected_nodes: AtomicUsize::new(0),
+            has_side: AtomicBool::new(false),
+            is_withdrawn: AtomicBool::new(false),
+        }
+    }
+
+    fn has_side(&self) -> bool {
+        self.has_side.load(Ordering::Relaxed)
+    }
+}
+
+impl Driver {
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawal.is_withdrawn.load(Ordering::Relaxed)
+    }
+
+    /// What the version token of a session must say about this node.
+    pub(crate) fn side(&self) -> Option<Side> {
+        if !self.withdrawal.has_side() {
+            return None;
+        }
+        self.withdrawal.machine.lock().side(self.clock.now())
+    }
+
+    /// True if the session of this token, which no reachable node has, may live on another side.
+    pub(super) fn may_live_on_other_side(&self, token: &VersionToken) -> bool {
+        if !self.withdrawal.has_side() {
+            return false;
+        }
+        let now = self.clock.now();
+        token.may_expire >= now && self.withdrawal.machine.lock().may_lack_sessions(now)
+    }
+
+    /// A client has sent a valid version token for the session `key`, which `signer` has signed.
+    pub(crate) fn note_visitor(&self, key: SessionKey, token: &VersionToken, signer: Option<Side>) {
+        // A node that has just resumed or joined does not know yet whom it reaches.
+        if self.withdrawal.has_side() && self.pause_reason().is_none() && *self.synced.borrow() {
+            let mut machine = self.withdrawal.machine.lock();
+            machine.handle_visitor(key, &token.version, signer, self.clock.now());
+        }
+    }
+
+    pub(crate) fn expect_nodes(&self, count: usize) {
+        self.withdrawal.expected_nodes.store(count, Ordering::Relaxed);
+    }
+
+    /// Withdraws this node, or lets it return.
+    // Rule withdraw-on-proof (G13).
+    pub(super) fn review_withdrawal(&self, cluster: &ClusterState, now: Time) {
+        let withdrawal = &self.withdrawal;
+        let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
+        if !withdrawal.is_enabled {
+            return;
+        }
+        let expected = withdrawal.expected_nodes.load(Ordering::Relaxed);
+        let reach = Reach {
+            processes: cluster.reached_members(own),
+            expected: expected.max(cluster.view.members.len()),
+        };
+        let has_dissent = self.is_disputed(shared::WITHDRAW_WHEN_SPLIT);
+        let is_withdrawn = {
+            let mut machine = withdrawal.machine.lock();
+            if has_dissent {
+                machine.handle_dissent(now);
+            }
+            machine.handle_tick(reach, now);
+            withdrawal.has_side.store(machine.side(now).is_some(), Ordering::Relaxed);
+            machine.is_withdrawn()
+        };
+        if withdrawal.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed) == is_withdrawn {
+            return;
+        }
+        self.call_all(|node, _| node.handle_minority(is_withdrawn));
+        if is_withdrawn {
+            tracing::error!("{}", withdrawn_message());
+        } else {
+            tracing::info!("this node is no longer withdrawn");
+        }
+    }
+}
