@@ -406,6 +406,11 @@ fn check_status(own: &Status, all: &[Status]) -> Result<()> {
         ensure!(peer.reachable && peer.lag_slots == 0, "{peer:?}");
     }
     let leads = |leader| names.contains(leader) && own.leader == all[0].leader;
-    ensure!(own.leader.as_ref().is_some_and(leads), "its leader is {:?}", own.leader);
+    let has_fixed_members = own.group.is_none();
+    ensure!(
+        has_fixed_members || own.leader.as_ref().is_some_and(leads),
+        "its leader is {:?}",
+        own.leader
+    );
     Ok(())
 }

@@ -12,10 +12,13 @@
 //! misconfigurations  the scenario that draws an operator's mistake
 //! deployments        the scenario that draws a correct deployment
 //! orchestrator       replaces and scales nodes, and sends visitors to them
+//! crowd              browsers behind a balancer that reaches all sides of a split
+//! withdrawals        checks which nodes leave that balancer
 //! users              sessions that are checked after the faults
 //! warnings           what the nodes have logged
 //! cluster            starts and ends processes, and waits until they are healthy
 //! process            a replica and its service on one machine
+//! pages              what browsers open there
 //! port               the Redis port of a process, and its clients
 //! name_server        which nodes DNS lists
 //! network            datagrams between the machines
@@ -24,6 +27,7 @@
 
 mod campaign;
 mod cluster;
+mod crowd;
 mod deployments;
 mod key_storm;
 mod misconfigurations;
@@ -31,6 +35,7 @@ mod mutants;
 mod name_server;
 mod network;
 mod orchestrator;
+mod pages;
 mod port;
 mod process;
 mod run;
@@ -38,6 +43,7 @@ mod scenario;
 mod storm;
 mod users;
 mod warnings;
+mod withdrawals;
 
 use anyhow::Result;
 use clap::Parser;

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 use virtual_os::Machine;
 
+use crate::pages;
 use crate::port::Port;
 
 /// A caller notices within this time that the process has died.
@@ -49,14 +50,20 @@ pub(crate) struct Process {
     pub(crate) machine: &'static Machine,
     calls: mpsc::UnboundedSender<Call>,
     sigterm: Notify,
+    has_sigterm: AtomicBool,
     has_ended: AtomicBool,
 }
 
 impl Process {
     pub(crate) fn start(machine: &'static Machine, config: Config) -> Arc<Self> {
         let (calls, received) = mpsc::unbounded_channel();
-        let process =
-            Arc::new(Self { machine, calls, sigterm: Notify::new(), has_ended: false.into() });
+        let process = Arc::new(Self {
+            machine,
+            calls,
+            sigterm: Notify::new(),
+            has_sigterm: false.into(),
+            has_ended: false.into(),
+        });
         let own = process.clone();
         machine.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
@@ -70,7 +77,13 @@ impl Process {
         self.has_ended.load(Relaxed)
     }
 
+    /// True if it has ended, or was told to.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.has_ended() || self.has_sigterm.load(Relaxed)
+    }
+
     pub(crate) fn terminate(&self) {
+        self.has_sigterm.store(true, Relaxed);
         self.sigterm.notify_one();
     }
 
@@ -123,7 +136,7 @@ impl Process {
 
     async fn run(self: Arc<Self>, config: Config, mut calls: mpsc::UnboundedReceiver<Call>) {
         let replica = Box::pin(Replica::start(config)).await.expect("the node starts");
-        let router = service::plain_routes(&replica);
+        let router = service::plain_routes(&replica).merge(pages::routes(&replica));
         let app = App {
             replica: replica.clone(),
             router,

@@ -152,6 +152,10 @@ impl Network {
         self.state.lock().cuts = cuts;
     }
 
+    pub(crate) fn has_cuts(&self) -> bool {
+        !self.state.lock().cuts.is_empty()
+    }
+
     /// For this time, the node does not even reach its own address.
     pub(crate) fn keep_offline(&self, node: usize, time: Duration) {
         self.state.lock().offline_until.insert(node, now() + time);

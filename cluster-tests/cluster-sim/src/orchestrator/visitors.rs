@@ -7,6 +7,7 @@ use test_support::client::{Client, CookieJar, Response};
 use test_support::program::node_name;
 
 use crate::cluster::{Cluster, Mode};
+use crate::pages::STRANGER;
 
 /// Each has two devices.
 const USERS: usize = 10;
@@ -125,6 +126,7 @@ impl<'a> Visitors<'a> {
             0 if may_log_out => self.request(number, node, asks, "/logout"),
             1..4 => self.sign_in(node, asks, self.all.len(), Kind::NewestDevice),
             4..12 => self.request(number, node, asks, "/incr"),
+            12..16 if self.all[number].expected == Expected::Alive => self.open_form(number, node),
             _ => self.request(number, node, asks, "/count"),
         }
     }
@@ -204,6 +206,24 @@ impl<'a> Visitors<'a> {
             self.add(kind, client.jar, Expected::AliveOrEnded);
         } else {
             self.add(kind, client.jar, Expected::Alive);
+        }
+        Ok(())
+    }
+
+    /// A page with a form gives a stranger new cookies. So even in a disturbance, a visitor who
+    /// counts as signed out on such a page stays signed out.
+    fn open_form(&mut self, number: usize, node: usize) -> Result<()> {
+        let visitor = &mut self.all[number];
+        let mut client = Client::with_jar(visitor.jar.clone());
+        let response = self.cluster.get(&mut client, node, "/page?form")?;
+        visitor.jar = client.jar;
+        let is_right = match response.status {
+            200 => response.body != STRANGER,
+            status => status == 503 && self.is_disturbed,
+        };
+        if !is_right {
+            let answer = describe(self.cluster, node, &response)?;
+            bail!("a form of visitor {number} ({:?}) {answer}", visitor.kind);
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ mod risks;
 mod rollouts;
 mod round_trips;
 mod slow_links;
+mod splits;
 mod starts;
 mod survivor;
 mod traffic;
@@ -64,6 +65,21 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "minority", run: both_sides::cut },
     Scenario { name: "minority-hangs", run: both_sides::hang },
     Scenario { name: "minority-crash", run: both_sides::crash_during_the_merge },
+    Scenario { name: "split", run: splits::one_of_three },
+    Scenario { name: "split-logins", run: splits::only_logins_write },
+    Scenario { name: "split-unchecked", run: splits::without_health_checks },
+    Scenario { name: "split-two", run: splits::one_of_two },
+    Scenario { name: "split-five", run: splits::two_of_five },
+    Scenario { name: "split-all", run: splits::all_apart },
+    Scenario { name: "split-twice", run: splits::one_cut_after_another },
+    Scenario { name: "split-restart", run: splits::restart_of_three },
+    Scenario { name: "split-restart-two", run: splits::restart_of_two },
+    Scenario { name: "split-rollout", run: splits::rollout_of_three },
+    Scenario { name: "split-rollout-two", run: splits::rollout_of_two },
+    Scenario { name: "split-vanish", run: splits::two_of_three_vanish },
+    Scenario { name: "split-sticky", run: splits::behind_sticky_routing },
+    Scenario { name: "split-one-dies", run: splits::one_of_the_larger_side_dies },
+    Scenario { name: "split-larger-dies", run: splits::the_larger_side_dies },
     Scenario { name: "own-writes-cut", run: own_writes::across_a_cut },
     Scenario { name: "devices-crash", run: devices::during_a_crash },
     Scenario { name: "devices-return", run: crashes::returning_users },

@@ -9,12 +9,13 @@ use super::full_stop::full_stop;
 use super::relay::relay;
 use super::round::Round;
 use crate::cluster::{End, RETURN_WITHIN};
+use crate::crowd::{Crowd, Routing, Traffic};
 use crate::network::both_ways;
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
 
 type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;
 
-pub(super) const ALL: [Event; 10] = [
+pub(super) const ALL: [Event; 11] = [
     crash,
     restart,
     pause,
@@ -23,6 +24,7 @@ pub(super) const ALL: [Event; 10] = [
     partial_cut,
     long_partial_cut,
     end_during_cut,
+    split_behind_a_balancer,
     full_stop,
     relay_or_restart,
 ];
@@ -133,6 +135,40 @@ fn end_during_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> 
         round.end(&nodes[..1], one_of([End::Sigterm, End::Sigkill, End::PowerLoss]))?;
         end_sessions(round);
         bring_back(round, nodes[0])
+    })
+}
+
+/// Browsers move between the sides, so nodes withdraw. The cuts may change, and a node may restart.
+/// The browsers lose writes and sessions by design, so they replace the clients of the history.
+fn split_behind_a_balancer(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
+    let routing = one_of([Routing::Healthy, Routing::Healthy, Routing::Unchecked]);
+    let traffic = Traffic { users: 20, login_interval: 5 * SECOND, write_percent: 50, routing };
+    let nodes = round.setup.nodes;
+    round.without_clients();
+    round.under_load(conditions, |round| {
+        let cluster = round.cluster;
+        Crowd::during(cluster, traffic, |_| {
+            let mut cuts = Vec::new();
+            for _ in 0..one_of([1, 1, 2, 3]) {
+                let order = shuffled(0..nodes);
+                let (one, other) = order.split_at(fastrand::usize(1..nodes));
+                cuts.extend(one_of([
+                    both_ways(one, other),
+                    both_ways(one, other),
+                    some_links(round),
+                ]));
+                cluster.network.cut(cuts.clone());
+                sleep(up_to(RETURN_WITHIN));
+            }
+            if fastrand::u8(..3) == 0 {
+                let node = cluster.any_running();
+                round.end(&[node], one_of([End::Sigkill, End::PowerLoss]))?;
+                round.start(node)?;
+            }
+            sleep(10 * SECOND + up_to(2 * RETURN_WITHIN));
+            Ok(())
+        })?;
+        Ok(())
     })
 }
 

@@ -15,6 +15,7 @@ use anyhow::Result;
 use crate::cluster::{Cluster, HEALS_WITHIN, Mode};
 use crate::scenario::one_of;
 use crate::users::Users;
+use crate::withdrawals;
 use conditions::Conditions;
 use round::Round;
 
@@ -78,8 +79,10 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
             conditions::fill_memory(cluster)?;
         }
         let mut round = Round::new(cluster, setup, &mut users);
-        one_of(events::ALL)(&mut round, &Conditions::draw(setup))?;
-        cluster.await_health(HEALS_WITHIN)?;
+        withdrawals::watch(cluster, || {
+            one_of(events::ALL)(&mut round, &Conditions::draw(setup))?;
+            cluster.await_health(HEALS_WITHIN)
+        })?;
         users.check(cluster)?;
     }
     Ok(())

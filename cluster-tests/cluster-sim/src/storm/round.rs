@@ -106,6 +106,10 @@ impl<'a> Round<'a> {
         self.clients = one_of([0, CLIENTS, CLIENTS]);
     }
 
+    pub(super) const fn without_clients(&mut self) {
+        self.clients = 0;
+    }
+
     pub(super) const fn has_clients(&self) -> bool {
         self.clients > 0
     }

@@ -1,0 +1,38 @@
+//! The page that browsers open. Unlike the plain endpoints, it serves guests too.
+
+use axum::Router;
+use axum::extract::RawQuery;
+use axum::routing::get;
+use replica::{Counter, Error, Replica, Session, SessionLayer};
+
+/// The body for a visitor without a session.
+pub(crate) const STRANGER: &str = "stranger";
+
+/// The body for a visitor who is signed in.
+pub(crate) const USER: &str = "user";
+
+const CLICKS: Counter = Counter::new("clicks");
+
+/// With `form` in the query, `/page` has a form, and so gives a stranger a session and new cookies.
+/// With `write`, it changes the session of a user.
+pub(crate) fn routes(replica: &Replica) -> Router {
+    Router::new().route("/page", get(page)).layer(SessionLayer::new(replica))
+}
+
+async fn page(session: Session, RawQuery(query): RawQuery) -> Result<&'static str, Error> {
+    let query = query.unwrap_or_default();
+    let visitor = if session.is_signed_in() {
+        USER
+    } else if session.exists() {
+        "guest"
+    } else {
+        STRANGER
+    };
+    if query.contains("form") {
+        drop(session.csrf_token());
+    }
+    if query.contains("write") && session.is_signed_in() {
+        session.add(CLICKS, 1)?;
+    }
+    Ok(visitor)
+}

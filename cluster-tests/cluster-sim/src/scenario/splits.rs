@@ -1,0 +1,249 @@
+//! The network splits while the load balancer reaches every node (rules G12 and G13).
+//!
+//! The nodes have the default settings. 150 users click every 2 s, and one more signs in each second.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::{SECOND, in_turn, shuffled};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
+use crate::crowd::{Crowd, Report, Routing, Traffic};
+use crate::network::both_ways;
+use crate::withdrawals;
+
+const TRAFFIC: Traffic =
+    Traffic { users: 150, login_interval: SECOND, write_percent: 10, routing: Routing::Healthy };
+
+/// For stories that only ask which nodes are ready.
+const LIGHT_TRAFFIC: Traffic =
+    Traffic { users: 30, login_interval: Duration::from_secs(10), write_percent: 30, ..TRAFFIC };
+
+/// The default of `cluster.return_within`.
+const RETURN_WITHIN: Duration = Duration::from_secs(120);
+
+/// The sides give each other up, and a withdrawn node returns once and outlasts its probation.
+const SPLIT: Duration = Duration::from_secs(180);
+
+/// A node has withdrawn and left the balancer after this time.
+const WITHDRAWS_WITHIN: Duration = Duration::from_secs(30);
+
+/// A rollout goes on once a new node has been ready for this long.
+const MIN_READY: Duration = Duration::from_secs(20);
+
+pub(super) fn one_of_three(cluster: &Cluster) -> Result<()> {
+    check_losses(&cut_off(cluster, 1, 3, TRAFFIC)?, 5, 4)
+}
+
+pub(super) fn only_logins_write(cluster: &Cluster) -> Result<()> {
+    check_losses(&cut_off(cluster, 1, 3, Traffic { write_percent: 0, ..TRAFFIC })?, 5, 4)
+}
+
+pub(super) fn without_health_checks(cluster: &Cluster) -> Result<()> {
+    let traffic = Traffic { routing: Routing::Unchecked, ..TRAFFIC };
+    check_losses(&cut_off(cluster, 1, 3, traffic)?, 5, 35)
+}
+
+pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 2)?;
+    let report = split(cluster, TRAFFIC, || cluster.partition(&nodes[..1]))?;
+    ensure!(report.withdrawn.len() == 1, "{report}");
+    check_losses(&report, 5, 4)
+}
+
+/// In `primary-backup`, the three nodes lack some sessions, so their losses have no limit.
+pub(super) fn two_of_five(cluster: &Cluster) -> Result<()> {
+    match cluster.mode {
+        Mode::AllToAll => check_losses(&cut_off(cluster, 2, 5, TRAFFIC)?, 5, 4),
+        Mode::PrimaryBackup => check_always_ready(&cut_off(cluster, 2, 5, LIGHT_TRAFFIC)?),
+    }
+}
+
+/// In `primary-backup`, one node would lack many sessions. That run has fixed members instead.
+pub(super) fn all_apart(cluster: &Cluster) -> Result<()> {
+    if cluster.mode == Mode::PrimaryBackup {
+        cluster.fix_members(3);
+    }
+    form(cluster, 3)?;
+    let cuts = [both_ways(&[0], &[1, 2]), both_ways(&[1], &[2])].concat();
+    let report = split(cluster, TRAFFIC, || cluster.network.cut(cuts))?;
+    ensure!(report.withdrawn.len() == 2, "{report}");
+    check_losses(&report, 10, 15)
+}
+
+/// One node is cut off, and then the other two are cut apart before it has withdrawn. Its visitors
+/// still bring the tokens that those two have signed as a majority.
+pub(super) fn one_cut_after_another(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let first = both_ways(&nodes[..1], &nodes[1..]);
+    let both = [first.clone(), both_ways(&nodes[1..2], &nodes[2..])].concat();
+    let report = with_crowd(cluster, LIGHT_TRAFFIC, |crowd| {
+        cluster.network.cut(first);
+        sleep(SECOND + (2 * SECOND).mul_f64(fastrand::f64()));
+        cluster.network.cut(both);
+        sleep(2 * WITHDRAWS_WITHIN);
+        ensure!(crowd.up_nodes().len() == 1, "{:?}", cluster.healths());
+        Ok(())
+    })?;
+    check_always_ready(&report)
+}
+
+pub(super) fn restart_of_three(cluster: &Cluster) -> Result<()> {
+    restart_behind_a_firewall(cluster, 3)
+}
+
+pub(super) fn restart_of_two(cluster: &Cluster) -> Result<()> {
+    restart_behind_a_firewall(cluster, 2)
+}
+
+pub(super) fn rollout_of_three(cluster: &Cluster) -> Result<()> {
+    roll_out_a_mistyped_seed(cluster, 3)
+}
+
+pub(super) fn rollout_of_two(cluster: &Cluster) -> Result<()> {
+    roll_out_a_mistyped_seed(cluster, 2)
+}
+
+/// The survivor is the smaller side, and its visitors have the last tokens of the others.
+pub(super) fn two_of_three_vanish(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        // The last node to vanish has had time to sign tokens as a side.
+        cluster.end(&nodes[..1], End::PowerLoss)?;
+        sleep(in_turn(cluster, &[Duration::ZERO, 8 * SECOND]));
+        cluster.end(&nodes[1..2], End::PowerLoss)?;
+        sleep(WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn.is_empty(), "{report}");
+    check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
+}
+
+pub(super) fn behind_sticky_routing(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let report = with_crowd(cluster, Traffic { routing: Routing::Sticky, ..TRAFFIC }, |_| {
+        cluster.partition(&nodes[..1]);
+        sleep(2 * WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn.is_empty(), "{report}");
+    check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
+}
+
+/// The node that is left of the larger side has the logins of the split, so it must keep serving.
+pub(super) fn one_of_the_larger_side_dies(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let report = with_crowd(cluster, LIGHT_TRAFFIC, |_| {
+        cluster.partition(&nodes[..1]);
+        sleep(WITHDRAWS_WITHIN);
+        cluster.end(&nodes[1..2], End::PowerLoss)?;
+        sleep(SPLIT - WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn == [nodes[0]].into(), "{report}");
+    check_always_ready(&report)
+}
+
+pub(super) fn the_larger_side_dies(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    // Its last proofs are newest if the balancer goes on sending it visitors.
+    let routing = in_turn(cluster, &[Routing::Healthy, Routing::Unchecked]);
+    let report = with_crowd(cluster, Traffic { routing, ..LIGHT_TRAFFIC }, |crowd| {
+        cluster.partition(&nodes[..1]);
+        sleep(WITHDRAWS_WITHIN);
+        cluster.end(&nodes[1..], End::PowerLoss)?;
+        sleep(SPLIT);
+        ensure!(crowd.up_nodes() == nodes[..1], "{:?}", cluster.healths());
+        Ok(())
+    })?;
+    ensure!(report.withdrawn == [nodes[0]].into(), "{report}");
+    ensure!(report.longest_outage <= 130 * SECOND, "{report}");
+    Ok(())
+}
+
+/// A machine boots with a firewall. It waits for its seeds, and then founds a cluster.
+fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
+    if in_turn(cluster, &[false, true]) {
+        cluster.keep_logs();
+    }
+    let node = form(cluster, count)?[0];
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        cluster.partition(&[node]);
+        cluster.end(&[node], End::PowerLoss)?;
+        cluster.start(node)?;
+        sleep(RETURN_WITHIN + 2 * WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn == [node].into(), "{report}");
+    check_always_ready(&report)?;
+    check_losses(&report, 5, 4)
+}
+
+/// The seeds of the old nodes do not list the new node, so they miss nobody.
+fn roll_out_a_mistyped_seed(cluster: &Cluster, count: usize) -> Result<()> {
+    cluster.set_seeds(0..count);
+    form(cluster, count)?;
+    let new = count;
+    let report = Crowd::during(cluster, TRAFFIC, |crowd| {
+        cluster.set("cluster.seeds", ["mistyped.test:7001"]);
+        cluster.start(new)?;
+        let began = Instant::now();
+        while began.elapsed() < SPLIT {
+            ensure!(crowd.up_for(new) < Some(MIN_READY), "the rollout replaces an old node");
+            sleep(SECOND);
+        }
+        Ok(())
+    })?;
+    ensure!(report.withdrawn == [new].into(), "{report}");
+    check_losses(&report, 5, 4)
+}
+
+/// Cuts some of the nodes off. Exactly these must withdraw.
+fn cut_off(cluster: &Cluster, some: usize, count: usize, traffic: Traffic) -> Result<Report> {
+    let nodes = form(cluster, count)?;
+    let report = split(cluster, traffic, || cluster.partition(&nodes[..some]))?;
+    ensure!(report.withdrawn == nodes[..some].iter().copied().collect(), "{report}");
+    Ok(report)
+}
+
+fn split(cluster: &Cluster, traffic: Traffic, cut: impl FnOnce()) -> Result<Report> {
+    with_crowd(cluster, traffic, |_| {
+        cut();
+        sleep(SPLIT);
+        Ok(())
+    })
+}
+
+/// The users click from before `act` until the network is repaired, and all nodes are healthy.
+fn with_crowd(
+    cluster: &Cluster,
+    traffic: Traffic,
+    act: impl FnOnce(&Crowd<'_>) -> Result<()>,
+) -> Result<Report> {
+    Crowd::during(cluster, traffic, |crowd| {
+        withdrawals::watch(cluster, || act(crowd))?;
+        cluster.network.cut([]);
+        cluster.await_health(HEALS_WITHIN)?;
+        sleep(6 * SECOND);
+        Ok(())
+    })
+}
+
+/// Returns the nodes in a random order.
+fn form(cluster: &Cluster, count: usize) -> Result<Vec<usize>> {
+    cluster.set("cluster.return_within", format!("{RETURN_WITHIN:?}"));
+    cluster.form(count)?;
+    Ok(shuffled(0..count))
+}
+
+fn check_losses(report: &Report, signed_out_percent: usize, failed_percent: usize) -> Result<()> {
+    ensure!(100 * report.signed_out <= signed_out_percent * report.users, "{report}");
+    ensure!(100 * report.failed <= failed_percent * report.requests, "{report}");
+    Ok(())
+}
+
+fn check_always_ready(report: &Report) -> Result<()> {
+    ensure!(report.longest_outage.is_zero(), "{report}");
+    Ok(())
+}

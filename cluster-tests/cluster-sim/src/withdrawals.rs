@@ -1,0 +1,71 @@
+//! Checks that nodes withdraw only in a split, and never all of them (rules G12 and G13).
+
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
+use test_support::wait::{IsOver, in_background};
+
+use crate::cluster::Cluster;
+use crate::process::Process;
+use crate::scenario::SECOND;
+use crate::warnings;
+
+/// In `/health` and the log of a node that has withdrawn.
+pub(crate) const WITHDRAWN: &str = "this node has withdrawn";
+
+/// The side that serves may be unready for this long while its members change.
+const UNREADY_MAX: Duration = Duration::from_secs(5);
+
+/// Runs `act`, and watches the nodes meanwhile.
+pub(crate) fn watch(cluster: &Cluster, act: impl FnOnce() -> Result<()>) -> Result<()> {
+    let (watched, result) = in_background(1, |_, is_over| watch_health(cluster, is_over), act);
+    for was_cut in watched {
+        let has_withdrawn = warnings::take().contains(WITHDRAWN);
+        ensure!(was_cut? || !has_withdrawn, "a node has withdrawn without a split");
+    }
+    result
+}
+
+/// Returns true if the network was cut at some time.
+fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
+    let mut client = Client::new().with_timeout(SECOND);
+    let mut was_cut = false;
+    let mut last_ready: Vec<Arc<Process>> = Vec::new();
+    let mut last_served = Instant::now();
+    while !is_over() {
+        sleep(SECOND / 2);
+        if !cluster.network.has_cuts() {
+            last_served = Instant::now();
+            continue;
+        }
+        was_cut = true;
+        let mut ready = Vec::new();
+        let mut withdrawn = 0;
+        let running = cluster.running();
+        for &node in &running {
+            let Ok(health) = cluster.get(&mut client, node, "/health") else { continue };
+            withdrawn += usize::from(health.body.contains(WITHDRAWN));
+            if health.status == 200 {
+                ready.extend(cluster.process(node));
+            }
+        }
+        if withdrawn == 0 || !ready.is_empty() {
+            last_served = Instant::now();
+        }
+        if !ready.is_empty() {
+            last_ready = ready;
+        } else if withdrawn > 0 && !last_ready.iter().any(|process| process.is_stopping()) {
+            let is_brief = withdrawn < running.len() && last_served.elapsed() < UNREADY_MAX;
+            ensure!(
+                is_brief,
+                "the highest side runs, but no node is ready: {:?}",
+                cluster.healths()
+            );
+        }
+    }
+    Ok(was_cut)
+}
