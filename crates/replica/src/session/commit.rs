@@ -102,7 +102,8 @@ impl Session {
     /// If another request writes the register meanwhile, `change` is called again with the new
     /// value, for about a second. The earlier edits of this request are [saved](Self::save) first.
     ///
-    /// During a network partition, each side may accept its own update. Keep money in a database.
+    /// Two nodes may each accept an update during a network partition, or when a node hangs,
+    /// crashes, joins or leaves. Keep money in a database.
     ///
     /// # Errors
     /// As for [`update_if`](Self::update_if) and [`save`](Self::save), and [`CommitError::Gone`] if
