@@ -22,11 +22,10 @@ const UNREADY_MAX: Duration = Duration::from_secs(5);
 
 /// Runs `act`, and watches the nodes meanwhile.
 pub(crate) fn watch(cluster: &Cluster, act: impl FnOnce() -> Result<()>) -> Result<()> {
-    let (watched, result) = in_background(1, |_, is_over| watch_health(cluster, is_over), act);
-    for was_cut in watched {
-        let has_withdrawn = warnings::take().contains(WITHDRAWN);
-        ensure!(was_cut? || !has_withdrawn, "a node has withdrawn without a split");
-    }
+    let (mut watched, result) = in_background(1, |_, is_over| watch_health(cluster, is_over), act);
+    let was_cut = watched.remove(0)?;
+    let has_withdrawn = warnings::take().contains(WITHDRAWN);
+    ensure!(was_cut || !has_withdrawn, "a node has withdrawn without a split");
     result
 }
 

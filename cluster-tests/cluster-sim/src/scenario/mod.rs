@@ -78,6 +78,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "split-rollout-two", run: splits::rollout_of_two },
     Scenario { name: "split-vanish", run: splits::two_of_three_vanish },
     Scenario { name: "split-sticky", run: splits::behind_sticky_routing },
+    Scenario { name: "split-turned-off", run: splits::turned_off },
     Scenario { name: "split-one-dies", run: splits::one_of_the_larger_side_dies },
     Scenario { name: "split-larger-dies", run: splits::the_larger_side_dies },
     Scenario { name: "own-writes-cut", run: own_writes::across_a_cut },

@@ -73,11 +73,12 @@ pub(super) fn all_apart(cluster: &Cluster) -> Result<()> {
 }
 
 /// One node is cut off, and then the other two are cut apart before it has withdrawn. Its visitors
-/// still bring the tokens that those two have signed as a majority.
+/// still bring the tokens that those two have signed as a majority. It is the founder, so it wins
+/// a tie against each of them.
 pub(super) fn one_cut_after_another(cluster: &Cluster) -> Result<()> {
-    let nodes = form(cluster, 3)?;
-    let first = both_ways(&nodes[..1], &nodes[1..]);
-    let both = [first.clone(), both_ways(&nodes[1..2], &nodes[2..])].concat();
+    form(cluster, 3)?;
+    let first = both_ways(&[0], &[1, 2]);
+    let both = [first.clone(), both_ways(&[1], &[2])].concat();
     let report = with_crowd(cluster, LIGHT_TRAFFIC, |crowd| {
         cluster.network.cut(first);
         sleep(SECOND + (2 * SECOND).mul_f64(fastrand::f64()));
@@ -129,6 +130,20 @@ pub(super) fn behind_sticky_routing(cluster: &Cluster) -> Result<()> {
     })?;
     ensure!(report.withdrawn.is_empty(), "{report}");
     check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
+}
+
+/// One node has the rule turned off. To its peers, it looks like a node of an earlier release.
+pub(super) fn turned_off(cluster: &Cluster) -> Result<()> {
+    let settings = vec![("cluster.withdraw_when_split", "false".to_owned())];
+    cluster.host(in_turn(cluster, &[0, 1]), |host| host.settings = settings);
+    form(cluster, 3)?;
+    let report = with_crowd(cluster, LIGHT_TRAFFIC, |_| {
+        cluster.partition(&[0]);
+        sleep(WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn.is_empty(), "{report}");
+    Ok(())
 }
 
 /// The node that is left of the larger side has the logins of the split, so it must keep serving.

@@ -281,7 +281,10 @@ fn members_are_fixed_or_found_by_seeds() {
         "configuration: cluster.voters = 2 must be 1, 3 or 5"
     );
     let alone = seeds("seeds = []").unwrap();
-    assert!(!alone.is_fixed() && alone.expect == 1);
+    assert!(!alone.is_fixed() && alone.expect == 1 && alone.withdraw_when_split);
+    assert!(!seeds("seeds = [], withdraw_when_split = false").unwrap().withdraw_when_split);
+    let mistyped = seeds("seeds = [], withdraw_when_split = \"never\"").unwrap_err();
+    assert!(mistyped.contains("cluster.withdraw_when_split"), "{mistyped}");
     let twice = seeds("seeds = [\"a:1\", \"A:1\", \"b:1\"], expect = 2").unwrap();
     assert_eq!(twice.seeds.len(), 2, "duplicate seeds count once");
 }

@@ -1,8 +1,10 @@
 //! Nodes that stop, restart, are full, or use another node's name.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
-use replica::Health;
 use replica::testing::Browser;
+use replica::{Health, Replica};
 
 use crate::cluster::Cluster;
 use crate::support::{
@@ -88,6 +90,31 @@ async fn without_a_majority_a_node_refuses_writes_if_configured() {
     until("n1 serves again", || cluster.node(1).health().is_ready()).await;
     assert_eq!(browser.ok(cluster.app(1), "/incr").await, "2");
     drop(back);
+}
+
+/// An earlier release cannot read a token with a side. After a rollback, such a CSRF token would
+/// get 403, and such a refresh token would sign its user out.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_version_token_of_a_node_that_misses_others_names_a_side() {
+    async fn token_lengths(node: &Replica) -> [usize; 3] {
+        let session = node.new_session();
+        let csrf_token = session.csrf_token();
+        session.save().await.unwrap();
+        let lifetime = Duration::from_secs(60);
+        let refresh_token = node.create_refresh_token("ada", lifetime, "").await.unwrap();
+        [session.token().unwrap().len(), csrf_token.len(), refresh_token.secret().len()]
+    }
+    let mut cluster = Cluster::start().await;
+    cluster.settled().await;
+    let [version_token, csrf_token, refresh_token] = token_lengths(cluster.node(1)).await;
+    assert_eq!(version_token, 52, "one writer, as in every release");
+
+    cluster.crash_together(&[2, 3]);
+    let session = cluster.node(1).new_session();
+    session.add(COUNT, 1).unwrap();
+    session.save().await.unwrap();
+    until("it signs as a side", || session.token().unwrap().len() == version_token + 16).await;
+    assert_eq!(token_lengths(cluster.node(1)).await[1..], [csrf_token, refresh_token]);
 }
 
 /// Promise P8: a full node refuses new sessions with a clear message.
