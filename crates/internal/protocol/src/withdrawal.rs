@@ -132,7 +132,8 @@ impl Withdrawal {
         let nodes = self.reach.processes.len();
         let is_lasting = now >= self.noticed;
         let standing = if !self.reach.is_majority() {
-            if self.has_withdrawn { SideStanding::Withdrawn } else { SideStanding::Minority }
+            let is_behind = self.has_withdrawn || !self.has_had_majority;
+            if is_behind { SideStanding::Behind } else { SideStanding::Minority }
         } else if nodes < self.reach.expected && !is_lasting {
             SideStanding::Majority
         } else {
@@ -212,7 +213,11 @@ impl Withdrawal {
             return false;
         }
         let has_noticed = written > self.noticed;
-        let Some(other) = signer else { return has_noticed };
+        let Some(other) = signer else {
+            // The other half may be a new cluster whose seeds list only itself.
+            let is_half = 2 * self.reach.processes.len() == self.reach.expected;
+            return has_noticed && (!is_half || own.standing == SideStanding::Behind);
+        };
         let nodes = usize::from(other.nodes);
         if !other.outranks(&own) || LOAD_FACTOR_MAX * nodes < self.reach.expected {
             return false;
@@ -277,6 +282,10 @@ impl Withdrawal {
                 self.former_side = Some(side);
             }
             self.noticed = now.plus(NOTICE_MS);
+        }
+        if reach.processes.len() > self.reach.processes.len() {
+            // The sides may have met, although too many nodes are dead for a majority.
+            self.proven_until = now;
         }
         if reach.is_majority() {
             self.has_had_majority = true;

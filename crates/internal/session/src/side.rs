@@ -22,8 +22,8 @@ pub struct Side {
 /// The first criterion in the order of sides, the lowest value first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SideStanding {
-    /// It has withdrawn during this split, so it lacks the logins of that time.
-    Withdrawn = 0,
+    /// A minority that lacks logins: it has withdrawn during this split, or is not established.
+    Behind = 0,
     /// It has half of the expected nodes, or fewer.
     Minority = 1,
     /// It has more than half of them.
@@ -56,7 +56,7 @@ impl Side {
     pub(crate) fn decode(bytes: [u8; Self::BYTES]) -> Option<Self> {
         let [standing, flags, nodes_high, nodes_low, oldest @ ..] = bytes;
         let standing = match standing {
-            0 => SideStanding::Withdrawn,
+            0 => SideStanding::Behind,
             1 => SideStanding::Minority,
             2 => SideStanding::Majority,
             _ => return None,
@@ -89,12 +89,13 @@ mod tests {
             is_lasting: oldest % 2 == 0,
         };
         let ascending = [
-            side(SideStanding::Withdrawn, 3, true, 1),
-            side(SideStanding::Minority, 1, false, 2),
+            side(SideStanding::Behind, 1, false, 2),
+            side(SideStanding::Behind, 1, true, 3),
+            side(SideStanding::Behind, 2, false, 1),
             side(SideStanding::Minority, 1, true, 9),
             side(SideStanding::Minority, 1, true, 8),
-            side(SideStanding::Minority, 2, false, 10),
-            side(SideStanding::Majority, 2, false, 11),
+            side(SideStanding::Minority, 2, true, 10),
+            side(SideStanding::Majority, 2, true, 11),
         ];
         for (at, one) in ascending.iter().enumerate() {
             for (other_at, other) in ascending.iter().enumerate() {

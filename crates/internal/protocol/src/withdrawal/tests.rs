@@ -130,6 +130,24 @@ fn a_new_cluster_loses_a_tie_and_waits_for_a_proof() {
 }
 
 #[test]
+fn a_new_cluster_also_loses_against_a_node_that_has_withdrawn_before() {
+    let mut old = TestNode::split(&[2], 2);
+    assert!(old.withdraws_for(TestNode::split(&[1], 2).write()));
+    old.wait(WITHDRAWN_MS);
+    let mut new = TestNode::start(&[0], 2);
+    new.wait(old.now.since(new.now));
+    assert!(!old.withdraws_for(new.write()));
+    assert!(new.withdraws_for(old.write()));
+}
+
+#[test]
+fn half_of_a_cluster_does_not_withdraw_for_a_founder_that_misses_nobody() {
+    let mut old = TestNode::split(&[2], 2);
+    old.wait(2 * NOTICE_MS);
+    assert!(!old.withdraws_for(old.plain_write_of(9)));
+}
+
+#[test]
 fn a_new_cluster_withdraws_only_for_writes_after_its_founding() {
     let mut new = TestNode::start(&[9], 2);
     let last_of_a_stopped_cluster = new.plain_write_of(1);
@@ -170,7 +188,9 @@ fn bound_settle_ms() {
 #[test]
 fn bound_notice_ms() {
     let counts_this_side = TestNode::split(&[1, 2, 4], 4).write().side;
-    let may_withdraw_for_plain_tokens = TestNode::start(&[1, 2], 4).write().side;
+    let mut lasting = TestNode::split(&[1, 2], 4);
+    lasting.wait(NOTICE_MS);
+    let may_withdraw_for_plain_tokens = lasting.write().side;
     for (own, side) in [
         (&[3][..], None),
         (&[3, 4][..], counts_this_side),
@@ -270,6 +290,15 @@ fn a_node_returns_at_once_when_the_sides_meet() {
     node.wait(TICK_MS);
     assert!(!node.withdrawal.is_withdrawn() && !node.may_lack_sessions());
     assert_eq!(node.write().side, None);
+}
+
+#[test]
+fn a_node_also_returns_if_the_sides_together_have_no_majority() {
+    let mut node = TestNode::split(&[3], 6);
+    assert!(node.withdraws_for(TestNode::split(&[1, 2], 6).write()));
+    node.reach = reach(&[1, 2, 7], 6);
+    node.wait(SETTLE_MS + 2 * TICK_MS);
+    assert!(!node.withdrawal.is_withdrawn());
 }
 
 #[test]
