@@ -53,12 +53,12 @@ pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
 }
 
 /// In `primary-backup`, the three nodes lack some sessions, so their losses have no limit. Every
-/// second seed then has a cluster in which distant members exchange no heartbeats.
+/// fifth seed then has a cluster in which distant members exchange no heartbeats.
 pub(super) fn two_of_five(cluster: &Cluster) -> Result<()> {
     match cluster.mode {
         Mode::AllToAll => check_losses(&cut_off(cluster, 2, 5, TRAFFIC)?, 5, 4),
         Mode::PrimaryBackup => {
-            let (some, count) = in_turn(cluster, &[(7, 20), (2, 5)]);
+            let (some, count) = in_turn(cluster, &[(7, 20), (2, 5), (2, 5), (2, 5), (2, 5)]);
             let traffic = Traffic { users: 6 * count, ..LIGHT_TRAFFIC };
             check_always_ready(&cut_off(cluster, some, count, traffic)?)
         }
