@@ -44,7 +44,8 @@ const TABLE: [Passthrough; 17] = [
     ("explore", "Every order of events: [--nodes N] [--depth D] [--only PLAN]", Program::Simulator),
     (
         "bench",
-        "Speed and memory: gate | record | micro | memory | service | cluster | scale | growth | resp",
+        "Speed and memory: gate | record | micro | growth | memory | service | routes | persistence \
+         | resp",
         Program::Bench,
     ),
     ("browser", "Tests the demo in the system's browser", Program::Processes),

@@ -53,12 +53,6 @@ enum Command {
     /// Compares ten nodes behind HAProxy, with and without the route cookie, with Redis and Tomcat
     #[command(disable_help_flag = true)]
     Routes(processes::Arguments),
-    /// Measures clusters of the service: replicated writes, joins, crashes, and large sessions
-    #[command(disable_help_flag = true)]
-    Cluster(processes::Arguments),
-    /// Measures how the write throughput of a single node scales with threads
-    #[command(disable_help_flag = true)]
-    Scale(processes::Arguments),
     /// Measures the cost of persistence.dir: requests, disk space, and the time to restore
     #[command(disable_help_flag = true)]
     Persistence(processes::Arguments),
@@ -82,8 +76,6 @@ fn main() -> Result<ExitCode> {
         }
         Command::Service(arguments) => processes::run("service", &arguments),
         Command::Routes(arguments) => processes::run("routes", &arguments),
-        Command::Cluster(arguments) => processes::run("cluster", &arguments),
-        Command::Scale(arguments) => processes::run("scale", &arguments),
         Command::Persistence(arguments) => processes::run("persistence", &arguments),
         Command::Resp(arguments) => processes::run("resp", &arguments),
         Command::Calls => callgrind::run_all().map(|()| ExitCode::SUCCESS),

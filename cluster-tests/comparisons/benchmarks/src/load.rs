@@ -62,11 +62,9 @@ impl Routing {
     }
 }
 
-/// What the requests do. Unless it says otherwise, written values are short.
+/// What the requests do. Written values are short.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mix {
-    /// Each request writes 100 bytes.
-    OnlyWrites,
     HalfWrites,
     /// One request in ten writes.
     FewWrites,
@@ -133,12 +131,8 @@ struct SessionClient<'s> {
     checked: CheckCounts,
 }
 
-/// Uses sessions that exist. `finish` is part of the measured time.
-pub(crate) fn use_sessions(
-    servers: &Servers,
-    load: Load,
-    finish: impl FnOnce() -> Result<()>,
-) -> Result<Measurement> {
+/// Uses sessions that exist.
+pub(crate) fn use_sessions(servers: &Servers, load: Load) -> Result<Measurement> {
     let sessions = load.clients / load.clients_per_session;
     let mut sessions: Vec<SharedSession> =
         (0..sessions).map(|_| SharedSession::default()).collect();
@@ -164,7 +158,7 @@ pub(crate) fn use_sessions(
         }
         Ok(client)
     };
-    let (clients, mut measured) = run_clients(servers, load, run_client, finish)?;
+    let (clients, mut measured) = run_clients(servers, load, run_client)?;
     let mut latencies = Vec::new();
     let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
     let is_checked = servers.has_sessions();
@@ -205,7 +199,7 @@ pub(crate) fn set_two_attributes(servers: &Servers, load: Load) -> Result<Measur
         Ok(written)
     };
     let load = Load { clients: 2 * pairs, ..load };
-    let (written, mut measured) = run_clients(servers, load, run_client, || Ok(()))?;
+    let (written, mut measured) = run_clients(servers, load, run_client)?;
     let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
     for (number, jar) in written.into_iter().flatten() {
         browser.jar = jar;
@@ -232,7 +226,7 @@ pub(crate) fn log_in(servers: &Servers, load: Load, sessions_max: u64) -> Result
         }
         Ok(latencies)
     };
-    let (latencies, mut measured) = run_clients(servers, load, run_client, || Ok(()))?;
+    let (latencies, mut measured) = run_clients(servers, load, run_client)?;
     let latencies = latencies.concat();
     measured.requests = latencies.len() as u64;
     measured.set_percentiles(latencies);
@@ -259,7 +253,7 @@ pub(crate) fn replace_sessions(servers: &Servers, load: Load) -> Result<Measurem
         }
         Ok((http, latencies, logins))
     };
-    let (clients, mut measured) = run_clients(servers, load, run_client, || Ok(()))?;
+    let (clients, mut measured) = run_clients(servers, load, run_client)?;
     let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
     let mut all_latencies = Vec::new();
     for (mut http, latencies, logins) in clients {
@@ -295,7 +289,7 @@ fn anonymous_visitors(servers: &Servers, load: Load, cart: &str) -> Result<VecDe
         }
         Ok(())
     };
-    run_clients(servers, load, run_client, || Ok(()))?;
+    run_clients(servers, load, run_client)?;
     Ok(visitors.into_inner())
 }
 
@@ -321,22 +315,16 @@ impl Replacement {
 pub(crate) struct Crowd(Vec<Mutex<VecDeque<CookieJar>>>);
 
 impl Crowd {
-    /// Their sessions have `scale` times the usual size.
-    pub(crate) fn sign_in(
-        servers: &Servers,
-        load: Load,
-        visitors: usize,
-        scale: usize,
-    ) -> Result<Self> {
+    pub(crate) fn sign_in(servers: &Servers, load: Load, visitors: usize) -> Result<Self> {
         let sign_in = |number: usize, mut http: Client, _| {
             let jar = |visitor| {
-                let path = scaled_login_path(&format!("visitor{visitor}"), scale);
+                let path = login_path(&format!("visitor{visitor}"));
                 http.get_ok(random_node(&servers.addresses), &path)?;
                 Ok(std::mem::take(&mut http.jar))
             };
             (number..visitors).step_by(load.clients).map(jar).collect::<Result<_>>().map(Mutex::new)
         };
-        Ok(Self(run_clients(servers, load, sign_in, || Ok(()))?.0))
+        Ok(Self(run_clients(servers, load, sign_in)?.0))
     }
 
     /// The visitors send one request each, in turns. Half of the requests write.
@@ -353,30 +341,9 @@ impl Crowd {
             }
             Ok(requests)
         };
-        let (requests, measured) = run_clients::<u64>(servers, load, run_client, || Ok(()))?;
+        let (requests, measured) = run_clients::<u64>(servers, load, run_client)?;
         Ok(Measurement { requests: requests.iter().sum(), ..measured })
     }
-}
-
-/// Creates this many sessions.
-pub(crate) fn create_sessions(servers: &Servers, count: usize) -> Result<()> {
-    const CLIENTS: usize = 16;
-    std::thread::scope(|scope| {
-        let create = |first: usize| {
-            let mut http = Client::new();
-            for number in (first..count).step_by(CLIENTS) {
-                http.jar = CookieJar::default();
-                let path = login_path(&format!("owner{number}"));
-                http.get_ok(random_node(&servers.addresses), &path)?;
-            }
-            Ok(())
-        };
-        let clients: Vec<_> =
-            (0..CLIENTS).map(|first| scope.spawn(move || create(first))).collect();
-        clients
-            .into_iter()
-            .try_for_each(|client| client.join().ok().context("a client panicked")?)
-    })
 }
 
 /// Writes on one node, and reads on another until the value is there, for this long. Returns the
@@ -409,13 +376,12 @@ pub(crate) fn propagate(servers: &Servers, length: Duration) -> Result<Vec<Durat
     Ok(times)
 }
 
-/// Runs all clients until the time is over, then `finish`, which is part of the measured time.
-/// Opening the connections is not, because it would weigh more in a shorter load.
+/// Runs all clients until the time is over. Opening the connections is not part of the measured
+/// time, because it would weigh more in a shorter load.
 fn run_clients<T: Send>(
     servers: &Servers,
     load: Load,
     run_client: impl Fn(usize, Client, Instant) -> Result<T> + Sync,
-    finish: impl FnOnce() -> Result<()>,
 ) -> Result<(Vec<T>, Measurement)> {
     let barrier = &Barrier::new(load.clients + 1);
     let run_client = &run_client;
@@ -442,7 +408,6 @@ fn run_clients<T: Send>(
         let clients =
             clients.into_iter().map(|client| client.join().ok().context("a client panicked")?);
         let clients = clients.collect::<Result<Vec<T>>>()?;
-        finish()?;
         let seconds = started.elapsed().as_secs_f64();
         let cpu_seconds = (servers.cpu_time()? - cpu_time?).as_secs_f64();
         Ok((clients, Measurement { seconds, cpu_seconds, ..Measurement::default() }))
@@ -505,14 +470,12 @@ impl<'s> SessionClient<'s> {
 
     fn send(&mut self, mix: Mix) {
         let writes_in_ten = match mix {
-            Mix::OnlyWrites => 10,
             Mix::HalfWrites => 5,
             Mix::FewWrites | Mix::FewWritesLarge | Mix::FewWritesAfter(_) => 1,
             Mix::OnlyReads => 0,
         };
         let answered = match (fastrand::u8(..10) < writes_in_ten, fastrand::bool()) {
-            _ if mix == Mix::OnlyWrites => self.set(100),
-            (true, true) => self.set(1),
+            (true, true) => self.set(),
             (true, false) => self.increment(),
             (false, true) => self.get(),
             (false, false) => self.count(),
@@ -551,8 +514,8 @@ impl<'s> SessionClient<'s> {
         Some(())
     }
 
-    fn set(&mut self, bytes_min: usize) -> Option<()> {
-        let value = format!("{:0>bytes_min$}", self.latencies.len());
+    fn set(&mut self) -> Option<()> {
+        let value = self.latencies.len().to_string();
         self.value = None;
         self.successful(&format!("/set?k={}&v={value}", self.register))?;
         self.value = Some(value);
@@ -619,6 +582,11 @@ pub(crate) fn quantile_ms(sorted: &[Duration], per_mille: usize) -> f64 {
     time.map_or(0.0, Duration::as_secs_f64) * 1e3
 }
 
+pub(crate) fn median(figures: &mut [f64]) -> f64 {
+    figures.sort_by(f64::total_cmp);
+    figures.get(figures.len() / 2).copied().unwrap_or_default()
+}
+
 fn random_node(nodes: &[SocketAddr]) -> SocketAddr {
     nodes[fastrand::usize(..nodes.len())]
 }
@@ -630,10 +598,6 @@ fn new_user(client: usize) -> String {
 
 /// A login with three attributes and 200 bytes: what most sessions have.
 fn login_path(user: &str) -> String {
-    scaled_login_path(user, 1)
-}
-
-fn scaled_login_path(user: &str, scale: usize) -> String {
-    let [cart, language, last_page] = ATTRIBUTE_BYTES.map(|bytes| "x".repeat(scale * bytes));
+    let [cart, language, last_page] = ATTRIBUTE_BYTES.map(|bytes| "x".repeat(bytes));
     format!("/login?user={user}&cart={cart}&language={language}&last_page={last_page}")
 }

@@ -1,14 +1,11 @@
 //! Benchmarks of real clusters, compared with Redis and Tomcat. `cargo x bench` starts them.
 
 mod axum_service;
-mod cluster;
 mod load;
 mod persistence;
-mod quic;
 mod relay;
 mod resp;
 mod routes;
-mod scale;
 mod servers;
 mod service;
 
@@ -30,8 +27,6 @@ struct Arguments {
 enum Command {
     Service(service::Settings),
     Routes(routes::Settings),
-    Cluster(cluster::Settings),
-    Scale(scale::Settings),
     Persistence(persistence::Settings),
     Resp(resp::Settings),
     /// Runs one node of the services that use tower-sessions, or no sessions.
@@ -62,8 +57,6 @@ fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Service(settings) => service::run(&settings)?,
         Command::Routes(settings) => routes::run(&settings)?,
-        Command::Cluster(settings) => cluster::run(&settings)?,
-        Command::Scale(settings) => scale::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
         Command::Resp(settings) => resp::run(&settings)?,
         Command::AxumService { redis, sliding, store } => axum_service::run(redis, sliding, store)?,

@@ -18,8 +18,7 @@ use processes::wait::in_background;
 use replica::{Register, Replica, SessionId};
 use serde::Serialize;
 
-use crate::load::{Crowd, Load, Mix, Routing};
-use crate::scale::median;
+use crate::load::{Crowd, Load, Mix, Routing, median};
 use crate::servers::{Kind, NODES, Servers};
 
 const VALUE: Register<String> = Register::new("value");
@@ -144,8 +143,8 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
 fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> {
     let program = NodeProgram::this()?;
     let variable = dir.display().to_string();
-    let without = Servers::replica_with(&program, &[], 0)?;
-    let with = Servers::replica_with(&program, &[("REPLICA__PERSISTENCE__DIR", &variable)], 0)?;
+    let without = Servers::replica_with(&program, &[])?;
+    let with = Servers::replica_with(&program, &[("REPLICA__PERSISTENCE__DIR", &variable)])?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
     let load = Load {
         clients: 64,
@@ -155,7 +154,7 @@ fn requests_per_cpu_second(settings: &Settings, dir: &Path) -> Result<[f64; 2]> 
         routing: Routing::Random,
     };
     let crowds =
-        [Crowd::sign_in(&without, load, VISITORS, 1)?, Crowd::sign_in(&with, load, VISITORS, 1)?];
+        [Crowd::sign_in(&without, load, VISITORS)?, Crowd::sign_in(&with, load, VISITORS)?];
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..settings.rounds.max(1) {
         for (index, servers) in [&without, &with].into_iter().enumerate() {

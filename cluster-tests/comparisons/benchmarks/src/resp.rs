@@ -19,7 +19,7 @@ use processes::resp::{Reply, RespClient, encode};
 use processes::wait::{IsOver, in_background, run_for};
 use serde::Serialize;
 
-use crate::scale::median;
+use crate::load::median;
 use crate::servers::{Kind, NODES, start_redis};
 
 const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../scripts/applications.sh");

@@ -181,7 +181,7 @@ impl Site {
     fn measure(&self, load: Load) -> Result<Round> {
         let fetches_before = self.fetches()?;
         let cpu_before = self.balancer.cpu_time()?;
-        let measured = load::use_sessions(&self.servers, load, || Ok(()))?;
+        let measured = load::use_sessions(&self.servers, load)?;
         let balancer_cpu_seconds = (self.balancer.cpu_time()? - cpu_before).as_secs_f64();
         let fetches = self.fetches()?.checked_sub(fetches_before).context("a node has rejoined")?;
         Ok(Round { measured, balancer_cpu_seconds, fetches })

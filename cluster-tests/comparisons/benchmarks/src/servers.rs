@@ -180,17 +180,8 @@ impl Servers {
         Ok(Some(servers))
     }
 
-    /// Starts `replica-node`. More nodes can join later.
-    pub(crate) fn replica(program: &NodeProgram, mode: Mode, joining_later: usize) -> Result<Self> {
-        Self::replica_with(program, &[("REPLICA__REPLICATION__MODE", mode.name())], joining_later)
-    }
-
-    pub(crate) fn replica_with(
-        program: &NodeProgram,
-        variables: &[(&str, &str)],
-        joining_later: usize,
-    ) -> Result<Self> {
-        Self::start_cluster(program, NODES, Setup { variables, joining_later, ..Setup::default() })
+    pub(crate) fn replica_with(program: &NodeProgram, variables: &[(&str, &str)]) -> Result<Self> {
+        Self::start_cluster(program, NODES, Setup { variables, ..Setup::default() })
     }
 
     pub(crate) fn start_cluster(
@@ -214,13 +205,6 @@ impl Servers {
     /// The cluster, if the service is `replica-node`.
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.backend {
-            Backend::Replica(cluster) => Some(cluster),
-            Backend::TomcatReplica { .. } | Backend::Others { .. } => None,
-        }
-    }
-
-    pub(crate) fn cluster_mut(&mut self) -> Option<&mut Cluster> {
-        match &mut self.backend {
             Backend::Replica(cluster) => Some(cluster),
             Backend::TomcatReplica { .. } | Backend::Others { .. } => None,
         }

@@ -297,7 +297,7 @@ fn measure_memory(kind: Kind, program: &NodeProgram, settings: &Settings) -> Res
     let servers = Servers::start(kind, program, NODES)?;
     let load = Load { clients: settings.login_clients, ..settings.half_writes()? };
     // Buffers reach their working size, which does not depend on the number of sessions.
-    load::use_sessions(&servers, load, || Ok(()))?;
+    load::use_sessions(&servers, load)?;
     run_for(REPLICATION_TIME);
     let before = servers.memory_bytes()?;
     let sessions = settings.sessions.div_ceil(if kind.is_tomcat() { TOMCAT_SLOWDOWN } else { 1 });
@@ -341,7 +341,7 @@ fn measure(
     let load = settings.half_writes()?;
     let logins = Load { clients: settings.login_clients, ..load };
     let sticky = Load { routing: Routing::Sticky, ..load };
-    let run = |servers, load| load::use_sessions(servers, load, || Ok(()));
+    let run = load::use_sessions;
     let measured = match name {
         LoadName::HalfWrites => {
             let sent = servers.bytes_between_nodes()?;
