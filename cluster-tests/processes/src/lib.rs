@@ -28,5 +28,5 @@ pub mod tomcat;
 pub mod webdriver;
 
 pub use test_support::{
-    addresses, balancer, check, client, history, load, ports, process, redis, resp, wait,
+    addresses, balancer, check, client, history, load, ports, process, redis, resp, visitor, wait,
 };

@@ -14,4 +14,5 @@ pub mod process;
 pub mod program;
 pub mod redis;
 pub mod resp;
+pub mod visitor;
 pub mod wait;

@@ -6,9 +6,10 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 
 use super::{Containers, FOUNDERS};
-use crate::client::Client;
+use crate::client::{Client, Response};
 use crate::cluster::Nodes as _;
 use crate::scenario::{ScenarioReport, ScenarioRun};
+use crate::visitor::{Site, Visitor};
 use crate::wait::wait_until;
 
 /// Enough connections through the balancer that each node gets some.
@@ -20,11 +21,11 @@ pub(super) fn login(
     containers: &mut Containers<'_>,
 ) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let mut user = User { client: Client::new(), count: 0 };
+    let mut user = Visitor::new(Site::Example, "ada").with_keep_alive();
     run.status.step("login on one node, use on all");
-    user.expect(containers.http(0), "/login?user=ada&colour=blue", "ok")?;
+    check_ack(&user.expect(containers.http(0), "/login?user=ada&colour=blue", "ok")?)?;
     for node in 0..FOUNDERS {
-        user.use_session(containers.http(node))?;
+        use_session(&mut user, containers.http(node))?;
         let health = containers.execute(node, &["health"])?;
         ensure!(health.trim() == "ok", "the health check returned {health}");
     }
@@ -32,7 +33,7 @@ pub(super) fn login(
     let since = Instant::now();
     containers.kill(0)?;
     for node in 1..FOUNDERS {
-        user.use_session(containers.http(node))?;
+        use_session(&mut user, containers.http(node))?;
     }
     containers.wait_for_full_copies()?;
     report.recovery = since.elapsed();
@@ -43,43 +44,33 @@ pub(super) fn login(
     })?;
     for _ in 0..CONNECTIONS {
         // The balancer chooses a node for each connection.
-        user.client = Client::with_jar(user.client.jar.clone());
-        user.use_session(balancer)?;
+        user.close_connections();
+        use_session(&mut user, balancer)?;
     }
     run.status.step("restarting the node");
     containers.start_node(0)?;
     containers.wait_for_full_copies()?;
-    user.use_session(containers.http(0))?;
+    use_session(&mut user, containers.http(0))?;
     run.status.step("logout");
-    let ended = user.client.jar.clone();
-    user.expect(containers.http(1), "/logout", "ok")?;
+    let ended = user.cookies().clone();
+    check_ack(&user.expect(containers.http(1), "/logout", "ok")?)?;
     for node in 0..FOUNDERS {
         let response = Client::with_jar(ended.clone()).get(containers.http(node), "/count")?;
         ensure!(response.status == 401, "after the logout: {response:?}");
     }
     report.sessions = 1;
-    report.writes = user.count + 2;
+    report.writes = user.visits + 2;
     Ok(report)
 }
 
-struct User {
-    client: Client,
-    count: u64,
+/// Reads an attribute and increments the counter.
+fn use_session(user: &mut Visitor, node: SocketAddr) -> Result<()> {
+    check_ack(&user.expect(node, "/get?k=colour", "blue")?)?;
+    check_ack(&user.visit(node)?)
 }
 
-impl User {
-    /// Reads an attribute and increments the counter.
-    fn use_session(&mut self, node: SocketAddr) -> Result<()> {
-        self.expect(node, "/get?k=colour", "blue")?;
-        self.count += 1;
-        self.expect(node, "/incr", &self.count.to_string())
-    }
-
-    fn expect(&mut self, node: SocketAddr, path: &str, body: &str) -> Result<()> {
-        let response = self.client.get_ok(node, path)?;
-        ensure!(response.body == body, "{path} returned {response:?}, expected {body}");
-        let ack = response.ack();
-        ensure!(ack.is_none_or(|(got, asked)| got == asked), "{path} was acknowledged by {ack:?}");
-        Ok(())
-    }
+fn check_ack(response: &Response) -> Result<()> {
+    let is_complete = response.ack().is_none_or(|(got, asked)| got == asked);
+    ensure!(is_complete, "a copy has not acknowledged the write: {response:?}");
+    Ok(())
 }

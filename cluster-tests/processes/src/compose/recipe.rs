@@ -19,6 +19,7 @@ use super::image::{
 use super::scope::Scope;
 use crate::client::Client;
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
+use crate::visitor::{Site, Visitor};
 use crate::wait::{IsOver, UNSAVED_TIME, in_background, run_for, wait_for_within};
 
 /// The number of containers in the recipe.
@@ -79,7 +80,7 @@ pub(super) fn operate(
     let balancer = project.wait_until_balanced(REPLICAS)?;
     let mut users = Vec::new();
     for number in 0..USERS {
-        users.push(User::sign_in(balancer, format!("user{number}"))?);
+        users.push(Visitor::signed_in(Site::Readme, &format!("user{number}"), balancer)?);
     }
     // After the first step, the volume has more folders than the service has containers.
     let steps: [Step<'_>; 5] = [
@@ -101,32 +102,9 @@ pub(super) fn operate(
     Ok(report)
 }
 
-struct User {
-    name: String,
-    client: Client,
-    visits: u64,
-}
-
-impl User {
-    fn sign_in(balancer: SocketAddr, name: String) -> Result<Self> {
-        let mut client = Client::new();
-        let response = client.post(balancer, "/login", &name)?;
-        ensure!(response.status == 200, "{response:?}");
-        Ok(Self { name, client, visits: 0 })
-    }
-
-    /// Checks that the user is signed in, and that every visit is counted once.
-    fn visit(&mut self, balancer: SocketAddr) -> Result<()> {
-        self.visits += 1;
-        let expected = format!("Hello, {}. Visit {},", self.name, self.visits);
-        let page = self.client.get_ok(balancer, "/")?.body;
-        ensure!(page.starts_with(&expected), "expected {expected:?}, got {page:?}");
-        Ok(())
-    }
-}
-
 fn browse(balancer: SocketAddr, number: usize, is_over: IsOver<'_>) -> Result<()> {
-    let mut user = User::sign_in(balancer, format!("visitor{number}"))?;
+    let name = format!("visitor{number}");
+    let mut user = Visitor::signed_in(Site::Readme, &name, balancer)?.with_keep_alive();
     while !is_over() {
         user.visit(balancer)?;
         std::thread::sleep(THINK_TIME);
@@ -211,11 +189,9 @@ impl Project<'_> {
         self.compose(&self.engine.up()).map(drop)
     }
 
-    fn check_users(&self, users: &mut [User], size: usize) -> Result<()> {
+    fn check_users(&self, users: &mut [Visitor], size: usize) -> Result<()> {
         let balancer = self.wait_until_balanced(size)?;
         for user in users {
-            // The balancer may have closed the idle connection.
-            user.client = Client::with_jar(user.client.jar.clone());
             user.visit(balancer)?;
         }
         Ok(())

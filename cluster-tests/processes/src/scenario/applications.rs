@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::ValueEnum as _;
+use parking_lot::Mutex;
 
 use super::load_test::start_founders;
 use super::{ScenarioReport, ScenarioRun};
 use crate::applications::{Application, Instances, NODE_MODULES, with_require};
-use crate::client::{Client, CookieJar};
+use crate::client::Client;
 use crate::cluster::{Cluster, Credentials, Nodes as _, Setup};
 use crate::ports::free_tcp_ports;
 use crate::process;
+use crate::visitor::{Site, Visitor};
 use crate::wait::{IsOver, TIMEOUT, in_background, run_for, wait_for};
 
 const NODES: usize = 3;
@@ -106,7 +108,9 @@ fn check_application(
             ensure!(after == "ada 1", "as on Redis, the slow request must win, but: {after}");
         }
         (0..USERS)
-            .map(|number| User::log_in(sites[number % NODES], number))
+            .map(|number| {
+                Visitor::signed_in(Site::Framework, &format!("user{number}"), sites[number % NODES])
+            })
             .collect::<Result<Vec<_>>>()
     })?;
 
@@ -191,52 +195,31 @@ fn log_out_during_slow_request(sites: &[SocketAddr]) -> Result<String> {
     Ok(Client::with_jar(jar).get_ok(sites[0], "/me")?.body)
 }
 
-#[derive(Clone)]
-struct User {
-    jar: CookieJar,
-    number: usize,
-    visits: u64,
-}
-
-impl User {
-    fn log_in(site: SocketAddr, number: usize) -> Result<Self> {
-        Ok(Self { jar: Client::logged_in(site, &format!("user{number}"))?.jar, number, visits: 0 })
-    }
-
-    /// Fails unless the session has all earlier visits. Returns the time of the request.
-    fn visit(&mut self, site: SocketAddr) -> Result<Duration> {
-        let mut browser = Client::with_jar(self.jar.clone());
-        self.visits += 1;
-        let since = Instant::now();
-        expect(&mut browser, site, "/visit", &format!("user{} {}", self.number, self.visits))?;
-        self.jar = browser.jar;
-        Ok(since.elapsed())
-    }
-}
-
 /// Users visit the surviving instances from before a crash until its repair. Returns the longest
 /// time of a request.
 fn visit_during_crash(
     cluster: &mut Cluster,
     survivors: &[SocketAddr],
-    users: &mut Vec<User>,
+    users: &mut [Visitor],
 ) -> Result<Duration> {
-    let groups: Vec<&[User]> = users.chunks(USERS / survivors.len()).collect();
+    let groups: Vec<_> = users.chunks_mut(USERS / survivors.len()).map(Mutex::new).collect();
     // One thread for each instance: PHP's server would add the waits of two requests.
     let browse = |group: usize, is_over: IsOver<'_>| {
-        let mut users = groups[group].to_vec();
+        let mut users = groups[group].lock();
         let mut longest = Duration::ZERO;
         loop {
             let is_last = is_over();
-            for user in &mut users {
-                longest = longest.max(user.visit(survivors[group])?);
+            for user in users.iter_mut() {
+                let since = Instant::now();
+                user.visit(survivors[group])?;
+                longest = longest.max(since.elapsed());
                 run_for(THINK_TIME);
             }
             if is_last {
                 break;
             }
         }
-        anyhow::Ok((users, longest))
+        anyhow::Ok(longest)
     };
     let (results, crashed) = in_background(groups.len(), browse, || {
         run_for(10 * THINK_TIME);
@@ -244,9 +227,7 @@ fn visit_during_crash(
         cluster.wait_for_full_copies()
     });
     crashed?;
-    let results = results.into_iter().collect::<Result<Vec<_>>>().context("around the crash")?;
-    let (groups, longest): (Vec<_>, Vec<_>) = results.into_iter().unzip();
-    *users = groups.concat();
+    let longest = results.into_iter().collect::<Result<Vec<_>>>().context("around the crash")?;
     for site in survivors {
         for user in users.iter_mut() {
             user.visit(*site).context("after the crash")?;

@@ -17,6 +17,7 @@ use crate::ports::free_tcp_ports;
 use crate::process;
 use crate::redis::Redis;
 use crate::resp::{Reply, RespClient, encode};
+use crate::visitor::{Site, Visitor};
 use crate::wait::{IsOver, in_background, run_for, wait_until};
 
 const NODES: usize = 3;
@@ -125,7 +126,7 @@ fn make_mistakes(run: &ScenarioRun<'_>, application: Application) -> Result<()> 
         users.push(Client::logged_in(forgotten.addresses[0], "ada")?.jar);
     }
     let expect_all = |users: &[CookieJar], site, path, answer| {
-        users.iter().try_for_each(|jar| expect(jar, site, path, answer).map(drop))
+        users.iter().try_for_each(|jar| expect(jar, site, path, answer))
     };
     expect_all(&users, site, "/me", "ada 0")?;
 
@@ -220,8 +221,7 @@ fn switch_under_load(run: &ScenarioRun<'_>, application: Application) -> Result<
 /// Users whose requests go to random instances.
 #[derive(Default)]
 struct Browser {
-    /// The cookies of each signed-in user, and the visits so far.
-    users: Vec<(CookieJar, u64)>,
+    users: Vec<Visitor>,
     /// The cookies of ended sessions.
     ended: Vec<CookieJar>,
     requests: u64,
@@ -232,24 +232,23 @@ impl Browser {
     fn act(&mut self, sites: &[SocketAddr]) -> Result<()> {
         let site = sites[fastrand::usize(..sites.len())];
         if self.users.len() < USERS_EACH {
-            self.users.push((Client::logged_in(site, "ada")?.jar, 0));
+            self.users.push(Visitor::signed_in(Site::Framework, "ada", site)?);
             return Ok(());
         }
         let user = fastrand::usize(..USERS_EACH);
         match (fastrand::u8(..10), fastrand::choice(&self.ended)) {
             (0, _) => {
-                let (jar, _) = self.users.swap_remove(user);
-                expect(&jar, site, "/logout", "ok")?;
+                let mut user = self.users.swap_remove(user);
+                let jar = user.cookies().clone();
+                user.expect(site, "/logout", "ok")?;
                 self.ended.push(jar);
             }
             (1 | 2, Some(jar)) => {
                 expect(jar, site, "/me", "nobody").context("a logout was undone")?;
             }
             _ => {
-                let (jar, visits) = &mut self.users[user];
-                *visits += 1;
                 let since = Instant::now();
-                *jar = expect(jar, site, "/visit", &format!("ada {visits}"))?;
+                self.users[user].visit(site)?;
                 self.longest = self.longest.max(since.elapsed());
                 self.requests += 1;
             }
@@ -258,12 +257,12 @@ impl Browser {
     }
 }
 
-/// Returns the cookies afterwards.
-fn expect(jar: &CookieJar, site: SocketAddr, path: &str, expected: &str) -> Result<CookieJar> {
+/// Sends a copy of these cookies.
+fn expect(jar: &CookieJar, site: SocketAddr, path: &str, expected: &str) -> Result<()> {
     let mut browser = Client::with_jar(jar.clone());
     let answer = browser.get_ok(site, path)?.body;
     ensure!(answer == expected, "{path} on {site} answers {answer:?}, not {expected:?}");
-    Ok(browser.jar)
+    Ok(())
 }
 
 /// Measures both moves, and compares every key after each.

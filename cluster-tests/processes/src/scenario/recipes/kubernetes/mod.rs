@@ -7,7 +7,6 @@ mod manifests;
 mod pods;
 mod site;
 mod traffic;
-mod visitor;
 
 use std::fmt::Debug;
 

@@ -1,12 +1,12 @@
 //! The users of a site: some send requests through the Service during a change, and some are away.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
 use super::pods::{APPLICATION_PORT, Pods};
 use super::site::Site;
-use super::visitor::{Application, Visitor};
 use crate::addresses::{self, NodeAddresses};
 use crate::balancer::Balancer;
 use crate::client::{Client, CookieJar, RequestError, Response};
@@ -14,6 +14,7 @@ use crate::cluster::Nodes as _;
 use crate::load::{self, LoadProgress, LoadSettings};
 use crate::scenario::ScenarioReport;
 use crate::scenario::untouched_sessions::UntouchedSessions;
+use crate::visitor::{self, Visitor};
 use crate::wait::{IsOver, in_background, wait_until};
 
 /// Enough that each pod has some of their keys in `primary-backup`.
@@ -27,7 +28,7 @@ const THINK_TIME: Duration = Duration::from_millis(400);
 
 pub(super) struct Traffic<'t> {
     site: &'t Site<'t>,
-    application: Application,
+    application: visitor::Site,
     untouched: UntouchedSessions,
     /// The cookies that users had before their logout.
     ended: Vec<CookieJar>,
@@ -50,11 +51,11 @@ impl<'t> Traffic<'t> {
             client.get_ok(pods.http(1), "/logout")?;
         }
         let has_sidecar = pods.list[0].sidecar().is_some();
-        let application = if has_sidecar { Application::Flask } else { Application::Example };
+        let application = if has_sidecar { visitor::Site::Flask } else { visitor::Site::Example };
         let mut absent_visitors = Vec::new();
         if has_sidecar {
             for _ in 0..ABSENT_FLASK_VISITORS {
-                absent_visitors.push(Visitor::arrive(application, service)?);
+                absent_visitors.push(arrive(application, service)?);
             }
         }
         Ok(Self { site, application, untouched, ended, absent_visitors, report: run.new_report() })
@@ -79,16 +80,15 @@ impl<'t> Traffic<'t> {
 
     /// No request may fail during `change`, which returns the pods that it leaves.
     pub(super) fn during(&mut self, change: impl FnOnce() -> Result<Pods<'t>>) -> Result<Pods<'t>> {
-        let pods = match self.application {
-            Application::Example => self.check_history_during(change)?,
-            Application::Flask => {
-                let (visitors, pods) = self.visit_during(change)?;
-                for visitor in visitors {
-                    self.report.failed += visitor.failures.len() as u64;
-                    self.report.problems.extend(visitor.failures.first().cloned());
-                }
-                pods
+        let pods = if self.application == visitor::Site::Example {
+            self.check_history_during(change)?
+        } else {
+            let (visitors, pods) = self.visit_during(change)?;
+            for visitor in visitors {
+                self.report.failed += visitor.failures.len() as u64;
+                self.report.problems.extend(visitor.failures.first().cloned());
             }
+            pods
         };
         self.check_sessions(&pods)?;
         if !self.report.has_passed() {
@@ -105,7 +105,7 @@ impl<'t> Traffic<'t> {
     ) -> Result<(Vec<Visitor>, T)> {
         let service = self.site.service()?;
         let browse = |_, is_over: IsOver<'_>| {
-            let mut visitor = Visitor::arrive(self.application, service)?;
+            let mut visitor = arrive(self.application, service)?;
             while !is_over() {
                 visitor.try_visit(service)?;
                 std::thread::sleep(THINK_TIME);
@@ -147,6 +147,13 @@ impl<'t> Traffic<'t> {
         self.report.add_history(&load.into_history());
         Ok(pods)
     }
+}
+
+/// Begins a session with a first visit.
+fn arrive(application: visitor::Site, service: SocketAddr) -> Result<Visitor> {
+    let mut visitor = Visitor::signed_in(application, "visitor", service)?;
+    visitor.visit(service)?;
+    Ok(visitor)
 }
 
 /// Opens a connection for each request, so that the Service chooses a pod each time.
