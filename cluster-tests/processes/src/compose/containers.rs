@@ -27,6 +27,10 @@ pub struct Containers<'e> {
     engine: &'e Engine,
     folders: &'e BuildFolders,
     mode: Mode,
+    /// The Compose file, in `cluster-tests`.
+    file: &'static str,
+    /// The secret of nodes that use no certificates.
+    secret: Option<String>,
     /// Prefix of the names of containers, networks and volumes.
     project: String,
     /// Certificates and keys, which are mounted into the containers.
@@ -53,6 +57,8 @@ impl<'e> Containers<'e> {
             engine,
             folders,
             mode,
+            file: "compose.yaml",
+            secret: None,
             certificates: folders.output(&name),
             project: name,
             is_temporary: project.is_none(),
@@ -63,6 +69,13 @@ impl<'e> Containers<'e> {
             containers.create_certificates(program)?;
         }
         Ok(containers)
+    }
+
+    /// Uses the three nodes of `compose.split.yaml`, which have a secret and the default settings.
+    pub(super) fn use_defaults(&mut self, program: &NodeProgram) -> Result<()> {
+        self.file = "compose.split.yaml";
+        self.secret = Some(program.run(["secret"])?.trim().to_owned());
+        Ok(())
     }
 
     fn create_certificates(&self, program: &NodeProgram) -> Result<()> {
@@ -85,11 +98,14 @@ impl<'e> Containers<'e> {
     }
 
     fn compose(&self, args: &[&str]) -> Result<String> {
-        let file = self.folders.cluster_tests.join("compose.yaml");
+        let file = self.folders.cluster_tests.join(self.file);
         let mut variables = vec![
             ("REPLICA_FOLDER", path_text(&self.certificates)?.to_owned()),
             ("REPLICA_CONFIG", self.mode.name().to_owned()),
         ];
+        if let Some(secret) = &self.secret {
+            variables.push(("REPLICA_SECRET", secret.clone()));
+        }
         if self.is_temporary {
             variables.push(("REPLICA_HEALTH_INTERVAL", HEALTH_INTERVAL.to_owned()));
         }

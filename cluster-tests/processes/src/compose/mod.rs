@@ -19,6 +19,7 @@ mod scale;
 mod scaled_service;
 mod scope;
 mod sidecar;
+mod split;
 
 use std::time::Instant;
 
@@ -53,6 +54,9 @@ pub enum ContainerScenario {
     Kill,
     /// The leader is disconnected from the other nodes until it is removed, and returns
     Cut,
+    /// One of three nodes is cut off from the others for three minutes, while HAProxy still reaches
+    /// it; at most 5 % of the users are signed out, and at most 4 % of the requests fail
+    Split,
     /// Each node is stopped, which drains it, and started again
     Drain,
     /// An operator changes the mode, and changes it back
@@ -92,9 +96,9 @@ impl ContainerScenario {
         folders: &BuildFolders,
         options: &InstallOptions,
     ) -> Result<ScenarioReport> {
+        let prepare = || Containers::new(engine, folders, run.program, run.settings.mode, None);
         let start = |nodes| {
-            let mut containers =
-                Containers::new(engine, folders, run.program, run.settings.mode, None)?;
+            let mut containers = prepare()?;
             containers.create(nodes, &["balancer"])?;
             anyhow::Ok(containers)
         };
@@ -108,6 +112,12 @@ impl ContainerScenario {
             Self::DownUp => down_up::down_up(run, &mut start(FOUNDERS)?),
             Self::Kill => run.under_load(&mut start(NODES_MAX)?, None, kill),
             Self::Cut => run.under_load(&mut start(NODES_MAX)?, None, cut),
+            Self::Split => {
+                let mut containers = prepare()?;
+                containers.use_defaults(run.program)?;
+                containers.create(FOUNDERS, &[])?;
+                split::split(run, &mut containers)
+            }
             Self::Drain => run
                 .under_load(&mut start(FOUNDERS)?, None, |test| restart_each(test, LoadTest::stop)),
             Self::ModeChange => run.under_load(&mut start(FOUNDERS)?, None, |test| {

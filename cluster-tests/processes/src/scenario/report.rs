@@ -98,7 +98,7 @@ impl ScenarioReport {
         self.problems.extend(other.problems);
     }
 
-    pub(super) fn note(&mut self, note: impl Into<String>) {
+    pub(crate) fn note(&mut self, note: impl Into<String>) {
         self.notes.push(note.into());
     }
 
