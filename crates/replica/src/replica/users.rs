@@ -57,7 +57,9 @@ impl Replica {
     ///
     /// The sessions end on all nodes. Sessions that no reachable node has heard of yet end as soon
     /// as they appear. The user can sign in again at once, but not in a request whose own session
-    /// has ended with the others: use [`Session::sign_out_others`] there.
+    /// has ended with the others. So for a reset by a link in a mail, update your database, sign the
+    /// user in with the new [stamp](crate::SignIn::stamp), and then call
+    /// [`Session::sign_out_others`] instead.
     ///
     /// Call it in your service. A node that a separate tool starts may be in a cluster of its own,
     /// and then ends nothing; such a tool runs `replica-node sessions end` instead.

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
 use session::reserved::NAMESPACE;
@@ -35,6 +35,8 @@ pub(crate) struct Application {
     pub(crate) lost: Mutex<BTreeSet<SessionKey>>,
     /// The limits that a warning has named.
     pub(super) reported_limits: Mutex<BTreeSet<TimeLimit>>,
+    /// Logs the warning of a login without a stamp.
+    pub(super) missing_stamp_warning: Once,
 }
 
 /// The applications that this process has served.
@@ -51,6 +53,7 @@ impl Applications {
                 rotated: Mutex::default(),
                 lost: Mutex::default(),
                 reported_limits: Mutex::default(),
+                missing_stamp_warning: Once::new(),
             })
         };
         applications.entry(namespace.clone()).or_insert_with(|| new(namespace)).clone()

@@ -67,8 +67,8 @@ impl Session {
     /// refresh token end as after [`sign_out`](Self::sign_out), but with the reason
     /// [`EndReason::Forced`](crate::EndReason::Forced). A guest keeps the session.
     ///
-    /// **A login without a stamp is signed out too.** `docs/use/devices.md` in the repository shows
-    /// how a running site adopts stamps.
+    /// **A login without a stamp is signed out too,** and the node warns of the first.
+    /// `docs/use/devices.md` in the repository shows how a running site adopts stamps.
     ///
     /// # Errors
     /// [`Error::NotSignedIn`] (401) if the stamp differs, the login has none, or nobody is signed
@@ -84,11 +84,15 @@ impl Session {
             }
             return Err(Error::NotSignedIn);
         }
-        if StampDigest::stored_in(&working.data) == Some(present) {
+        let stored = StampDigest::stored_in(&working.data);
+        if stored == Some(present) {
             return Ok(());
         }
         working.sign_out_outdated();
         drop(working);
+        if stored.is_none() {
+            self.warn_of_missing_stamp();
+        }
         self.sign_out_if_answered();
         Err(Error::NotSignedIn)
     }
@@ -132,6 +136,17 @@ impl Session {
     pub fn change_stamp(&self, stamp: impl AsRef<[u8]>) {
         self.working().change_stamp(StampDigest::new(stamp.as_ref()));
         self.sign_out_if_answered();
+    }
+
+    /// Warns once, because every login repeats the mistake.
+    fn warn_of_missing_stamp(&self) {
+        self.repository().application.missing_stamp_warning.call_once(|| {
+            tracing::warn!(
+                "`check_stamp` has signed out a login that had no stamp: sign in with \
+                 `sign_in_with(user, SignIn::new().stamp(hash))`. For older logins, see \
+                 \"Adopt stamps on a running site\" in docs/use/devices.md"
+            );
+        });
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::sync::Barrier;
 use tower::ServiceExt as _;
 
 use crate::cluster::Cluster;
+use crate::log::Log;
 use crate::support::{
     BrowserExt as _, MONTH, THEME, page, request, set_cookies, streamed, visited,
 };
@@ -154,6 +155,25 @@ async fn a_wrong_or_missing_stamp_signs_only_this_device_out() {
             }
         }
         newer.ok(&apps[1], "/check/two").await;
+    }
+}
+
+#[tokio::test]
+async fn each_node_warns_once_of_logins_without_a_stamp() {
+    const WARNING: &str = "had no stamp: sign in with `sign_in_with(user, SignIn::new().stamp(";
+    let log = Log::start();
+    for earlier in 0..2 {
+        let app = app(&Replica::local().await.unwrap());
+        Browser::default().expect(&app, "/check/one", StatusCode::UNAUTHORIZED).await;
+        let mut ada = visited(&app, "/login/one").await;
+        ada.ok(&app, "/check/one").await;
+        ada.expect(&app, "/check/two", StatusCode::UNAUTHORIZED).await;
+        assert_eq!(log.count(WARNING), earlier, "after a guest, a match and a reset");
+
+        for login in ["/login?user=ada", "/remember"] {
+            visited(&app, login).await.expect(&app, "/check/one", StatusCode::UNAUTHORIZED).await;
+            assert_eq!(log.count(WARNING), earlier + 1);
+        }
     }
 }
 
