@@ -45,6 +45,10 @@ async fn authorize(Query(query): Query<Fields>) -> Redirect {
 }
 
 async fn token(headers: HeaderMap, Form(form): Form<Fields>) -> (StatusCode, Answer) {
+    if form["code"] == "wrong-secret" {
+        // GitHub answers a wrong client secret like this.
+        return (StatusCode::OK, Json([("error", "incorrect_client_credentials".into())].into()));
+    }
     let (person, challenge) = form["code"].split_once('.').unwrap_or_default();
     let verifier = PkceCodeVerifier::new(form["code_verifier"].clone());
     if headers["authorization"] != CLIENT

@@ -9,7 +9,7 @@ site_with_accounts() {
     add_dependencies docs/use/how-to.md "--features testing"
     cargo add --dev futures-util tower --features tower/util
     expect_provider aws-lc-rs
-    # The tests hash about a hundred passwords.
+    # The tests hash hundreds of passwords.
     printf '[profile.dev.package.argon2]\nopt-level = 2\n' >>Cargo.toml
     rust_blocks docs/use/accounts.md >src/main.rs
     test_accounts
@@ -23,7 +23,7 @@ test_accounts() {
     mkdir -p tests/site
     cp "$repo"/scripts/accounts/*.rs tests/site
     {
-        sed 's|// Add your other routes here.|.merge(orders::routes()).merge(admin::routes()).merge(handlers::routes())|' \
+        sed 's|// Add your other routes here.|.merge(orders::routes()).merge(admin::routes()).merge(handlers::routes(db.clone()))|' \
             src/main.rs
         block docs/use/guide.md 'mod orders'
         echo '#[allow(dead_code)]'

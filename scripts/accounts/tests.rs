@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
+use std::sync::Once;
 use std::time::Duration;
 
 use argon2::{Argon2, PasswordHasher};
@@ -10,6 +11,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, Response};
 use axum::{Form, Router};
 use futures_util::future::join_all;
+use futures_util::stream;
 use replica::Replica;
 use replica::testing::{Browser, cluster};
 use sqlx::SqlitePool;
@@ -25,6 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Pages behind `User`, `AuthUser` and `require_user`, and a fallback.
 const PROTECTED: [&str; 4] = ["/account", "/orders", "/form", "/unknown"];
 
+/// The log of all tests.
+const LOG: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/site.log");
+
 struct Site {
     nodes: [Replica; 3],
     apps: [Router; 3],
@@ -34,6 +39,7 @@ struct Site {
 impl Site {
     /// Ada has the account 1.
     async fn start() -> Self {
+        start_log();
         crate::provider::start();
         let db = SqlitePool::connect("sqlite::memory:").await.unwrap();
         let nodes = cluster().await.unwrap();
@@ -121,6 +127,23 @@ impl Site {
     }
 }
 
+/// As a tool that knows nothing about sessions.
+async fn reset_in_database(db: &SqlitePool, name: &str) {
+    let hash = Argon2::default().hash_password(NEW_PASSWORD.as_bytes()).unwrap().to_string();
+    let reset = sqlx::query("UPDATE users SET password_hash = $1 WHERE name = $2");
+    reset.bind(hash).bind(name).execute(db).await.unwrap();
+}
+
+fn start_log() {
+    static STARTED: Once = Once::new();
+    STARTED.call_once(|| tracing_subscriber::fmt().with_writer(File::create(LOG).unwrap()).init());
+}
+
+fn assert_logged(text: &str) {
+    let log = std::fs::read_to_string(LOG).unwrap();
+    assert!(log.contains(text), "{text} is not in:\n{log}");
+}
+
 /// Only the cookie for "stay signed in" outlives the browser.
 fn after_restart(mut browser: Browser) -> Browser {
     browser.cookies.retain(|name, _| name.ends_with("-refresh"));
@@ -136,15 +159,100 @@ fn location(response: &Response<String>) -> &str {
 async fn a_reset_in_the_database_signs_every_device_out() {
     let site = Site::start().await;
     let mut outdated = after_restart(site.ada().await);
-    site.assert_signs_ada_out(async || {
-        let hash = Argon2::default().hash_password(b"difference").unwrap().to_string();
-        let reset = sqlx::query("UPDATE users SET password_hash = $1 WHERE name = 'ada'");
-        reset.bind(hash).execute(&site.db).await.unwrap();
-    })
-    .await;
+    site.assert_signs_ada_out(async || reset_in_database(&site.db, "ada").await).await;
     assert_eq!(site.submit(&mut outdated, "/login", "ada", "difference").await, 303);
     assert_eq!(site.account(&mut outdated).await, Some(1));
     assert_eq!(site.account(&mut after_restart(outdated)).await, Some(1));
+}
+
+#[tokio::test]
+async fn a_reset_by_a_link_signs_this_browser_in_and_only_that_users_other_devices_out() {
+    for signed_in_as in [None, Some("ada"), Some("grace")] {
+        let site = Site::start().await;
+        let mut grace = site.sign_in("/register", "grace", PASSWORD).await;
+        let mut phone = site.ada().await;
+        let mut browser = match signed_in_as {
+            Some(name) => site.sign_in("/login", name, PASSWORD).await,
+            None => Browser::default(),
+        };
+        let reset = browser.post(&site.apps[1], "/reset/1", NEW_PASSWORD).await;
+        assert_eq!(location(&reset), "/account");
+        // The other devices have ended before they send a request.
+        assert_eq!(site.nodes[1].sessions_of("1").await.unwrap().len(), 1, "{signed_in_as:?}");
+        assert_eq!(site.account(&mut browser).await, Some(1));
+        assert_eq!(site.account(&mut after_restart(browser)).await, Some(1));
+        assert_eq!(site.account(&mut phone).await, None);
+        assert_eq!(site.account(&mut grace).await, Some(2));
+    }
+}
+
+#[tokio::test]
+async fn a_reset_ends_a_login_that_awaits_its_second_factor() {
+    let site = Site::start().await;
+    let mut quick = Browser::default();
+    let mut slow = Browser::default();
+    for browser in [&mut quick, &mut slow] {
+        assert_eq!(browser.post(&site.apps[0], "/first-step/1", PASSWORD).await.status(), 200);
+        assert_eq!(site.account(browser).await, None);
+    }
+    assert_eq!(location(&quick.post(&site.apps[1], "/second-step", ()).await), "/account");
+    assert_eq!(site.account(&mut quick).await, Some(1));
+
+    reset_in_database(&site.db, "ada").await;
+    assert_eq!(location(&slow.post(&site.apps[1], "/second-step", ()).await), "/account");
+    assert_eq!(site.account(&mut after_restart(slow.clone())).await, None);
+    assert_eq!(site.account(&mut slow).await, None);
+}
+
+#[tokio::test]
+async fn an_admin_who_acts_as_a_user_ends_with_the_reset_of_the_admin() {
+    let site = Site::start().await;
+    let mut grace = site.sign_in("/register", "grace", PASSWORD).await;
+    let mut returns_early = site.ada().await;
+    let mut returns_late = site.ada().await;
+    for admin in [&mut returns_early, &mut returns_late] {
+        admin.post(&site.apps[0], "/act-as/2", ()).await;
+    }
+    reset_in_database(&site.db, "grace").await;
+    assert_eq!(site.account(&mut grace).await, None);
+    assert_eq!(returns_late.get(&site.apps[1], "/acting").await.body(), "2");
+    returns_early.post(&site.apps[1], "/acting", ()).await;
+    assert_eq!(returns_early.get(&site.apps[2], "/acting").await.body(), "1");
+
+    reset_in_database(&site.db, "ada").await;
+    assert_eq!(returns_late.post(&site.apps[1], "/acting", ()).await.status(), 401);
+    assert_eq!(site.account(&mut returns_late).await, None);
+}
+
+#[tokio::test]
+async fn a_login_without_a_stamp_is_signed_out_with_a_warning() {
+    let site = Site::start().await;
+    let mut ada = Browser::default();
+    assert_eq!(ada.post(&site.apps[0], "/login-without-stamp", ()).await.status(), 200);
+    assert_eq!(site.account(&mut ada).await, None);
+    assert_logged("a login that had no stamp: sign in with");
+}
+
+#[tokio::test]
+async fn a_new_column_signs_nobody_out_and_fails_no_login() {
+    let site = Site::start().await;
+    let mut users = Vec::new();
+    for has_column in [false, true] {
+        if has_column {
+            site.execute("ALTER TABLE users ADD COLUMN role TEXT").await;
+        }
+        // Each connection of the pool keeps the statements that it has run.
+        let visits = join_all(users.iter_mut().map(|user| site.account(user))).await;
+        assert_eq!(visits.iter().flatten().count(), users.len(), "users who are signed in");
+        for _ in 0..10 {
+            let name = format!("user{}", users.len());
+            users.push(site.sign_in("/register", &name, PASSWORD).await);
+            users.push(site.sign_in("/login", &name, PASSWORD).await);
+            users.push(site.sign_in_by_oauth(&name).await);
+        }
+        let visits = join_all(users.iter_mut().map(|user| site.account(user))).await;
+        assert!(visits.iter().all(Option::is_some), "{visits:?}");
+    }
 }
 
 #[tokio::test]
@@ -227,6 +335,26 @@ async fn a_change_of_password_beside_tabs_that_poll_keeps_the_user_signed_in() {
         assert_eq!(site.account(&mut browser).await, Some(id));
         assert_eq!(site.account(&mut after_restart(browser)).await, Some(id));
     }
+}
+
+#[tokio::test]
+async fn a_change_of_password_that_another_overtakes_is_refused() {
+    let site = Site::start().await;
+    let mut laptop = site.ada().await;
+    let db = site.db.clone();
+    // The site reads the form after the user's row. In between, the other change stores its hash.
+    let form = stream::once(async move {
+        reset_in_database(&db, "ada").await;
+        std::io::Result::Ok(format!("old={PASSWORD}&new=overtaken"))
+    });
+    let request = Request::post("/password")
+        .header("content-type", "application/x-www-form-urlencoded")
+        .body(Body::from_stream(form));
+    let answer = laptop.send(&site.apps[1], request.unwrap()).await;
+    assert_eq!(answer.status(), 409, "{answer:?}");
+    assert_eq!(site.submit(&mut laptop, "/login", "ada", "overtaken").await, 401);
+    assert_eq!(site.submit(&mut laptop, "/login", "ada", NEW_PASSWORD).await, 303);
+    assert_eq!(site.account(&mut laptop).await, Some(1));
 }
 
 #[tokio::test]
@@ -324,19 +452,16 @@ async fn a_wrong_repeated_or_late_state_leads_to_the_login_page() {
 #[tokio::test]
 async fn an_error_of_the_provider_is_logged_and_uses_the_state_up() {
     let site = Site::start().await;
-    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/provider-errors.log");
-    let subscriber = tracing_subscriber::fmt().with_writer(File::create(path).unwrap()).finish();
-    tracing::subscriber::set_global_default(subscriber).unwrap();
     for (instead_of_code, logged) in [
         ("error=invalid_scope%0Aforged&_=", r"invalid_scope\\nforged"),
         ("code=expired&_=", "invalid_grant"),
+        ("code=wrong-secret&_=", "incorrect_client_credentials"),
     ] {
         let mut grace = Browser::default();
         let callback = site.authorize(&mut grace, "grace").await;
         let failing = callback.replace("code=", instead_of_code);
         assert_eq!(location(&grace.get(&site.apps[1], &failing).await), "/login");
-        let log = std::fs::read_to_string(path).unwrap();
-        assert!(log.contains(logged), "{log}");
+        assert_logged(logged);
         assert_eq!(location(&grace.get(&site.apps[2], &callback).await), "/login");
         assert_eq!(site.account(&mut grace).await, None);
     }
