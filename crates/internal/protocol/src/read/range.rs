@@ -32,8 +32,9 @@ impl ReadContext<'_> {
         };
         // An owner in the newest layout hears of all writes and ends (rule N4).
         let synced = pages.iter().filter(|(from, _)| is_synced(*from));
-        let best =
-            synced.max_by_key(|(from, _)| self.cluster.placement.is_newest_owner(slot, *from));
+        let best = synced
+            .clone()
+            .max_by_key(|(from, _)| self.cluster.placement.is_newest_owner(slot, *from));
         let next = pages.iter().filter_map(|(_, page)| page.next).min();
         let counts = |(key, _): &&(SessionKey, Session)| {
             next.is_none_or(|next| *key < next)
@@ -47,6 +48,15 @@ impl ReadContext<'_> {
             Some(own) => session.join(own).is_ok(),
             None => true,
         });
+        // After a pause, the best page may be this node's own, with old copies (rule N6).
+        for (key, copy) in synced.flat_map(|(_, page)| &page.sessions) {
+            if let Ok(at) = sessions.binary_search_by_key(key, |(key, _)| *key)
+                && !sessions[at].1.version.covers_all(&copy.version)
+                && sessions[at].1.join(copy).is_err()
+            {
+                sessions.remove(at);
+            }
+        }
         let all = pages.iter().flat_map(|(_, page)| &page.sessions);
         let mut unconfirmed: BTreeSet<SessionKey> =
             all.filter(counts).map(|(key, _)| *key).collect();

@@ -4,9 +4,10 @@ use protocol::limits::{
     HEARTBEAT_MS, PENDING_READS_MAX, RECONNECT_GRACE_MS, STALLED_MS, SUSPECT_MS, TICK_MS,
 };
 use protocol::{Ack, Commit, KeyRange, OpenOutcome};
-use session::reserved::NAMESPACE;
+use session::Edit;
+use session::reserved::{EXPIRES_AT, NAMESPACE};
 
-use crate::support::{Net, key, set};
+use crate::support::{Net, is_replication, key, name, set};
 
 /// The shortest silence that a node always notices.
 const SILENCE_MS: u64 = 2 * HEARTBEAT_MS;
@@ -54,6 +55,30 @@ fn a_node_that_resumes_finds_a_session_in_a_range() {
     let range = KeyRange { first: key(1), last: key(1), namespace: "shop".into() };
     let page = resumed(2, 1, 3_000).read_range(0, range).expect("a page");
     assert_eq!((page.unconfirmed, page.may_lack), (vec![key(1)], false));
+}
+
+/// Tests rule ask-after-silence (N6): the Redis port would end a key whose copy looks expired.
+#[test]
+fn a_node_that_resumes_finds_the_later_expiry_of_a_peer_in_a_range() {
+    for (count, writer) in [(2, 1), (3, 1), (3, 2)] {
+        let mut net = Net::synced(count);
+        let creation = net.creation(0, key(1), vec![set(NAMESPACE, "shop")]);
+        net.commit(0, Commit { level: Ack::All, ..creation });
+        net.hosts[0].is_paused = true;
+        let paused = net.incarnation(0);
+        net.lose(move |envelope| envelope.to == paused && is_replication(envelope));
+        let expiry = net.now.plus(60_000).0.to_be_bytes();
+        let edit = Edit::SetRegister(name(EXPIRES_AT), expiry.as_slice().into());
+        let prolonging = net.edits(writer, key(1), vec![edit]);
+        let written = net.commit(writer, Commit { level: Ack::All, ..prolonging }).version;
+        net.run_ms(SILENCE_MS);
+        net.hosts[0].is_paused = false;
+        let range = KeyRange { first: key(1), last: key(1), namespace: "shop".into() };
+        let page = net.read_range(0, range).expect("a page");
+        assert!(!net.version(0, key(1)).covers_all(&written), "the write has arrived already");
+        let found = page.sessions[0].1.attributes.register(EXPIRES_AT);
+        assert_eq!(found, Some(&expiry[..]), "{writer} of {count}");
+    }
 }
 
 #[test]
