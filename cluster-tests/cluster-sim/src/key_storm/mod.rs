@@ -4,6 +4,7 @@
 mod burst;
 mod checks;
 mod excuses;
+mod races;
 mod workloads;
 
 use std::thread::sleep;
@@ -109,7 +110,8 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
         Ok(Excuses { disruption: Some(fault.inject(cluster, link, length)?), ..excuses })
     })?;
     tracing::info!("the fault is over");
-    round(cluster, &first_bursts(spread), || Ok(excuses))
+    round(cluster, &first_bursts(spread), || Ok(excuses))?;
+    races::run(cluster, round_trip)
 }
 
 /// One burst of each workload, which begins with the round and lasts up to `spread`.

@@ -140,9 +140,9 @@ impl<H: Host> Keyspace<H> {
 
     /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
     /// the write could expire early, and uncover the value that it has replaced.
-    pub(crate) async fn share_expiry(&self, entry: &Entry) -> Result<()> {
+    pub(crate) async fn share_expiry(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         let expiry = entry.expiry();
-        if entry.kind() != Some(Kind::Hash) {
+        if entry.kind() != Some(Kind::Hash) || self.expires_with_other_script(key, entry) {
             return Ok(());
         }
         for record in &entry.live {
@@ -190,7 +190,7 @@ impl<H: Host> Keyspace<H> {
             }
             let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
             if has_field && !removed.is_empty() {
-                self.share_expiry(&entry).await?;
+                self.share_expiry(key, &entry).await?;
             }
             self.remove_fields(&entry, &removed).await?;
             if entry.exists() && !has_field {

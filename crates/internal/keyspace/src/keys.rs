@@ -5,7 +5,7 @@ use session::{Edit, Time, VersionVector};
 use crate::claims::WithoutTurn;
 use crate::entry::Entry;
 use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
-use crate::record::{self, NEVER, Role, VALUE};
+use crate::record::{self, NEVER, Record, Role, VALUE};
 use crate::sessions::{DELETED, DISCARDED, RENAMED, RecordId};
 use crate::writing::{Attempt, Creation, NewRecord, Restarts};
 use crate::{
@@ -77,7 +77,7 @@ impl<H: Host> Keyspace<H> {
             let is_provisional = before == NEVER;
             if is_provisional
                 && !excludes_rivals
-                && entry.live.iter().all(|record| record.expiry() == after)
+                && entry.live.iter().all(|it| it.expiry() == after && !it.has_provisional_expiry())
             {
                 // An earlier write of this transaction has stored the expiry.
                 self.forget_provisional(key)?;
@@ -116,7 +116,7 @@ impl<H: Host> Keyspace<H> {
                 return Ok(false);
             }
             let role = Role::Data(kind);
-            let mut expiry = source.expiry();
+            let mut expiry = self.expiry_to_keep(key, &source);
             // A key without an expiry must not get a provisional one by its new name.
             if expiry != NEVER {
                 expiry = self.expiry_to_store(target, &replaced, self.expiry_of(key, &source));
@@ -177,7 +177,10 @@ impl<H: Host> Keyspace<H> {
         }
         let stored = self.expiry_to_store(key, entry, expiry);
         let attempt = self.write_expiry_time(entry, stored).await?;
-        if attempt == Attempt::Written && expiry != NEVER {
+        // An empty record keeps its provisional expiry until the end of the script.
+        let is_replaced =
+            expiry != NEVER && !entry.empty.iter().any(Record::has_provisional_expiry);
+        if attempt == Attempt::Written && is_replaced {
             self.forget_provisional(key)?;
         }
         Ok(attempt)

@@ -7,7 +7,8 @@
 //! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
 //! expire with its turns, so after a crash the next script finds none of them. At its end, the
 //! script removes the provisional expiries that are left. It fails unless the owners learn of that in
-//! time, because another node may otherwise have ended a key with the script's writes in it.
+//! time, because another node may otherwise have ended a key with the script's writes in it. These
+//! expiries are marked in their records, and no other client copies them: the script would miss the copy.
 //!
 //! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
 //! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
@@ -17,12 +18,12 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use parking_lot::MutexGuard;
 use protocol::{Ack, Commit, Lifecycle};
-use session::{SKEW_MS_MAX, Time, VersionVector};
+use session::{Edit, SKEW_MS_MAX, Time, VersionVector};
 
 use crate::entry::Entry;
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
 use crate::reading::Needs;
-use crate::record::{NEVER, Record};
+use crate::record::{self, NEVER, Record};
 use crate::sessions::RecordId;
 use crate::writing::Attempt;
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
@@ -137,10 +138,33 @@ impl<H: Host> Keyspace<H> {
 
     /// What a write of fields or members stores. It leaves the expiry as it is.
     pub(crate) fn expiry_to_keep(&self, key: Key<'_>, entry: &Entry) -> Time {
+        if self.expires_with_other_script(key, entry) {
+            return NEVER;
+        }
         if entry.exists() {
             return entry.expiry();
         }
         self.expiry_to_store(key, entry, self.expiry_of(key, entry))
+    }
+
+    /// True if the key has the provisional expiry of another client's script. A write that keeps the
+    /// expiry of such a key stores none.
+    // Rule silent-holder-loses-lease (Q3).
+    pub(crate) fn expires_with_other_script(&self, key: Key<'_>, entry: &Entry) -> bool {
+        entry.leading().is_some_and(Record::has_provisional_expiry)
+            && self.expiry_of(key, entry) != NEVER
+    }
+
+    /// Marks the provisional expiry in these edits, if a script has created the key.
+    pub(crate) fn mark_provisional(&self, key: Key<'_>, edits: &mut [Edit]) {
+        if let Some(provisional) = self.provisional()
+            && let Some(time) = provisional.of_new_keys
+            && provisional.given.get(&name_of(key)).is_some_and(|given| given.is_new_key)
+        {
+            for edit in edits {
+                record::mark_provisional(edit, time);
+            }
+        }
     }
 
     pub(crate) fn note_creation(&self, key: Key<'_>, id: RecordId, version: &VersionVector) {
@@ -253,7 +277,9 @@ impl<H: Host> Keyspace<H> {
     }
 
     async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
-        let entry = self.provisional_part(key, given).await?;
+        let mut entry = self.provisional_part(key, given).await?;
+        // A write of another client may be on its way to an empty record.
+        entry.live.extend(entry.empty.drain(..).filter(|record| record.expiry() == given.time));
         if entry.exists() {
             self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
         }

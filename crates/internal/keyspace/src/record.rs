@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! replica.namespace   "resp." and the database, which no application can name
-//! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier
+//! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier;
+//!                     if a script has yet to replace the present one, both with a mark between them
 //! k                   its kind · the name
 //! v                   a string
 //! p                   the id of the record whose content it continues
@@ -33,6 +34,9 @@ pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
 
 const NAMESPACE_PREFIX: &str = "resp.";
+
+/// Earlier releases read only the first and the last eight bytes of an expiry, and so ignore it.
+const PROVISIONAL_MARK: &[u8] = b"?";
 
 /// The purpose of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +112,17 @@ pub(crate) fn identity(data: &RecordData) -> Option<(Role, &[u8])> {
 pub(crate) fn expiry(data: &RecordData) -> Time {
     let time = data.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
+}
+
+/// Marks the expiry that this edit writes as provisional, if it is this time.
+pub(crate) fn mark_provisional(edit: &mut Edit, time: Time) {
+    let time = time.0.to_be_bytes();
+    if let Edit::SetRegister(name, times) = edit
+        && name.as_str() == EXPIRES_AT
+        && times.bytes().ends_with(&time)
+    {
+        *times = [&times.bytes()[..time.len()], PROVISIONAL_MARK, &time].concat().into();
+    }
 }
 
 /// True if a record lives as long as its key. Those of earlier releases may not.
@@ -231,6 +246,12 @@ impl Record {
     /// The expiry that it was given.
     pub(crate) fn expiry(&self) -> Time {
         expiry(&self.data)
+    }
+
+    /// True if the script that has created its key has yet to replace its expiry.
+    pub(crate) fn has_provisional_expiry(&self) -> bool {
+        let times = self.data.attributes.register(EXPIRES_AT).unwrap_or_default();
+        times.len() == 2 * size_of::<Time>() + PROVISIONAL_MARK.len()
     }
 
     /// When it expires, or its life is over.

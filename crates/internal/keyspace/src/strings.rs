@@ -95,7 +95,8 @@ impl<H: Host> Keyspace<H> {
         let now = self.now();
         let expiry = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
-        lives_on.then(|| editing(&record, string_edits(&record, value, expiry, now)))
+        let is_usual = lives_on && !record.has_provisional_expiry();
+        is_usual.then(|| editing(&record, string_edits(&record, value, expiry, now)))
     }
 
     async fn set_by_entry(
@@ -228,7 +229,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Writes a string in place of `entry`.
-    async fn replace(
+    pub(crate) async fn replace(
         &self,
         key: Key<'_>,
         entry: &Entry,
@@ -237,6 +238,7 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<Attempt> {
         self.check_bytes(value.len())?;
+        let stores_no_expiry = expiry == Expiry::Keep && self.expires_with_other_script(key, entry);
         let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if entry.is_write_blocked {
             return Ok(Attempt::Written);
@@ -245,14 +247,18 @@ impl<H: Host> Keyspace<H> {
             Box::pin(self.remove(key, entry)).await?;
             return Ok(Attempt::Written);
         }
-        let expiry = self.expiry_to_store(key, entry, expiry);
+        let expiry =
+            if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, expiry) };
         // All writers keep the newest record, so that two of them never end each other's. Only an
         // edit fails if the key was just deleted (rule D4).
         let newest = entry.live.first().filter(|it| it.role == STRING);
         let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
         match kept {
             Some(record) => {
-                let mut edits = string_edits(record, value, expiry, entry.now);
+                let mut edits = match stores_no_expiry {
+                    true => vec![Edit::SetRegister(VALUE, value.into())],
+                    false => string_edits(record, value, expiry, entry.now),
+                };
                 edits.extend(Counters::of([record]).clear(&VALUE));
                 if self.edit(record, edits).await? == Attempt::Conflict {
                     return Ok(Attempt::Conflict);

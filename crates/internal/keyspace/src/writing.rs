@@ -201,12 +201,18 @@ impl<H: Host> Keyspace<H> {
         }
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
+        self.mark_provisional(new.key, &mut edits);
         check_size(&edits)?;
         self.commit_creation(new.key, id, &edits, timeout).await
     }
 
     /// Edits a record. The edits may be repeated, unless one adds.
-    pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<Attempt> {
+    pub(crate) async fn edit(&self, record: &Record, mut edits: Vec<Edit>) -> Result<Attempt> {
+        if self.scope.provisional.is_some()
+            && let Some(key) = Key::of(&record.data)
+        {
+            self.mark_provisional(key, &mut edits);
+        }
         check_size(&edits)?;
         if let Some(snapshot) = &record.snapshot {
             return Box::pin(self.edit_snapshot(snapshot, record, edits)).await;
@@ -259,14 +265,15 @@ impl<H: Host> Keyspace<H> {
         record: Option<&Record>,
         mut content: Vec<Edit>,
     ) -> Result<Attempt> {
-        self.share_expiry(entry).await?;
+        self.share_expiry(key, entry).await?;
         let expiry = self.expiry_to_keep(key, entry);
+        let stores_no_expiry = record.is_some() && self.expires_with_other_script(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
             let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             self.create(new).await?;
             return Ok(Attempt::Written);
         };
-        if record.expiry() != expiry {
+        if record.expiry() != expiry && !stores_no_expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the names. Rule overflow-registers (A6).

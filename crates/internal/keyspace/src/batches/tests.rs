@@ -8,8 +8,12 @@ use futures_util::FutureExt as _;
 use session::SKEW_MS_MAX;
 
 use super::*;
+use crate::entry::Entry;
+use crate::limits::PART_BYTES;
+use crate::record::{NEVER, write_field};
 use crate::test_host::{Keyspace, TestHost};
-use crate::{Condition, ExpireIf, KeyspaceError, ScoreIf, Ttl};
+use crate::writing::Attempt;
+use crate::{Condition, ExpireIf, KeyspaceError, Kind, ScoreIf, Ttl};
 
 const KEY: Key<'static> = key("key");
 const HOUR_MS: u64 = 3_600_000;
@@ -115,8 +119,102 @@ async fn an_expiry_that_equals_the_provisional_one_stays() {
     assert_eq!(batch.keys().expire(key("counter"), same, if_none).await, Ok(true));
     batch.keys().set(key("string"), b"w", same, Condition::Always).await.unwrap();
     batch.finish().await.unwrap();
-    assert_eq!(life_ms(&keys, key("counter")).await, Some(LEASE_MS));
-    assert_eq!(life_ms(&keys, key("string")).await, Some(LEASE_MS));
+    for name in ["counter", "string"] {
+        assert_eq!(life_ms(&keys, key(name)).await, Some(LEASE_MS));
+        keys.rename(key(name), b"moved", Condition::Always).await.unwrap();
+        assert_eq!(life_ms(&keys, key("moved")).await, Some(LEASE_MS), "{name}");
+    }
+}
+
+/// Each write reads the key while the script runs, and reaches it after the script has ended.
+#[tokio::test]
+async fn no_write_of_another_client_copies_a_provisional_expiry() {
+    for kind in [Kind::Hash, Kind::Set, Kind::SortedSet, Kind::String] {
+        for (has_own_record, is_prolonged) in [(false, false), (true, false), (true, true)] {
+            let case = format!("{kind:?} {has_own_record} {is_prolonged}");
+            let host = TestHost::new();
+            let keys = host.keyspace();
+            let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+            write(batch.keys(), kind, &Entry::default(), 0).await;
+            if has_own_record {
+                write(&keys, kind, &Entry::default(), 1).await;
+            }
+            if is_prolonged {
+                host.advance_clock(LEASE / 2);
+                batch.keep_new_keys().await.unwrap();
+            }
+            let seen = keys.entry(KEY).await.unwrap();
+            batch.finish().await.unwrap();
+            write(&keys, kind, &seen, 2).await;
+            for record in keys.entry(KEY).await.unwrap().live {
+                assert_eq!(record.expiry(), NEVER, "{case}");
+            }
+        }
+    }
+}
+
+/// Writes to [`KEY`] like a command that has read `seen`, and keeps its expiry. A member fills a record.
+async fn write(keys: &Keyspace, kind: Kind, seen: &Entry, item: u8) {
+    let written = match kind {
+        Kind::String => keys.replace(KEY, seen, &[item], Expiry::Keep, Condition::Always).await,
+        Kind::Hash => {
+            keys.add((KEY, kind), seen, seen.live.first(), vec![write_field(&[item], b"v")]).await
+        }
+        Kind::Set | Kind::SortedSet => {
+            keys.insert_elements((KEY, kind), seen, &[&[item; PART_BYTES]]).await
+        }
+    };
+    assert_eq!(written, Ok(Attempt::Written));
+}
+
+#[tokio::test]
+async fn a_key_that_is_renamed_during_its_script_leaves_the_provisional_expiry_behind() {
+    let keys = TestHost::new().keyspace();
+    let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    batch.keys().add_integer(KEY, None, 1).await.unwrap();
+    keys.rename(KEY, b"moved", Condition::Always).await.unwrap();
+    batch.finish().await.unwrap();
+    assert_eq!(life_ms(&keys, key("moved")).await, None);
+}
+
+#[tokio::test]
+async fn a_field_on_its_way_to_a_hash_that_a_script_has_emptied_stays() {
+    for sets_expiry in [false, true] {
+        let host = TestHost::new();
+        let keys = host.keyspace();
+        let batch = script(&keys).await;
+        write(batch.keys(), Kind::Hash, &Entry::default(), 0).await;
+        let seen = keys.entry(KEY).await.unwrap();
+        batch.keys().hash_remove(KEY, &[&[0]]).await.unwrap();
+        write(&keys, Kind::Hash, &Entry::default(), 1).await;
+        if sets_expiry {
+            batch.keys().expire(KEY, HOUR, ExpireIf::default()).await.unwrap();
+        }
+        batch.finish().await.unwrap();
+        write(&keys, Kind::Hash, &seen, 2).await;
+        assert_eq!(life_ms(&keys, KEY).await, sets_expiry.then_some(HOUR_MS));
+        host.advance_clock(2 * LEASE);
+        assert_eq!(keys.hash(KEY).await.unwrap().len(), 2);
+    }
+}
+
+#[tokio::test]
+async fn what_others_write_to_the_new_key_of_a_crashed_script_expires_with_it() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    let batch = script(&keys).await;
+    Box::pin(create_keys(batch.keys())).await;
+    write(batch.keys(), Kind::Hash, &Entry::default(), 0).await;
+    drop(batch);
+    write(&keys, Kind::Hash, &Entry::default(), 1).await;
+    keys.hash_set(KEY, &[(b"g", b"v")]).await.unwrap();
+    keys.set(key("string"), b"w", Expiry::Keep, Condition::Always).await.unwrap();
+    keys.add_integer(key("counter"), None, 1).await.unwrap();
+    keys.set_scores(key("scores"), &[(b"n", 1.0)], ScoreIf::ALWAYS).await.unwrap();
+    host.advance_clock(LEASE);
+    for name in ["key", "string", "counter", "scores"] {
+        assert_eq!(keys.kind(key(name)).await, Ok(None), "{name}");
+    }
 }
 
 #[tokio::test]
