@@ -27,8 +27,9 @@ pub(crate) fn creates_lease(commit: &Commit) -> bool {
     creates_sole_session(commit) && commit.edits.iter().any(is_of_port)
 }
 
-/// True if the commit only writes the register [`EXPIRES_AT`], which holds one or two times.
+/// True if the commit only writes the register [`EXPIRES_AT`], which holds one or two times, and
+/// may hold the one byte that marks an expiry as provisional.
 pub(crate) fn only_sets_expiry(commit: &Commit) -> bool {
     matches!(&commit.edits[..], [Edit::SetRegister(name, times)]
-        if name.as_str() == EXPIRES_AT && times.bytes().len() <= 2 * size_of::<Time>())
+        if name.as_str() == EXPIRES_AT && times.bytes().len() <= 2 * size_of::<Time>() + 1)
 }
