@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
-use session::Slot;
+use session::{Slot, Time};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::entry::Entry;
@@ -47,6 +47,13 @@ impl FoundRecords {
             }
         }
         Self { records, may_lack: local.may_lack() }
+    }
+
+    /// A record without an expiry may expire with another record of its key.
+    fn is_missing_or_expired(&self, now: Time) -> bool {
+        let ended = self.records.iter().filter(|record| record.end() <= now).count();
+        ended == self.records.len()
+            || ended > 0 && Entry::new(self.records.clone(), now).has_expired
     }
 
     fn meets(&self, needs: Needs) -> bool {
@@ -148,7 +155,7 @@ impl<H: Host> Keyspace<H> {
         let mut may_have_missed = false;
         let mut local = self.read_local_key(&hash, |local| {
             let found = FoundRecords::among(local, |_| true);
-            may_have_missed = found.records.iter().all(|record| record.end() <= now)
+            may_have_missed = found.is_missing_or_expired(now)
                 && !found.may_lack
                 && local.may_have_missed(self.arrived().elapsed());
             Some(found)
