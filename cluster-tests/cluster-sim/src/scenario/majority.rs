@@ -11,6 +11,7 @@ use test_support::program::node_name;
 
 use super::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
+use crate::port::{Answer, Request};
 use crate::users::Users;
 
 /// A node that loses most peers at once suspects them after 4 s (rule D1). It refuses writes a
@@ -101,6 +102,108 @@ pub(super) fn cut(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)?;
     expect_no_effect(cluster, &mut user)?;
     users.check(cluster)
+}
+
+/// Keys that a port reads. In primary-backup, a minority has only some of them.
+const KEYS: usize = 8;
+
+/// Commands for keys that the majority has created or prolonged during a cut. `#` is a number.
+const NEED_THE_MAJORITY: [&str; 14] = [
+    "GET new#",
+    "GET prolonged#",
+    "EXISTS new#",
+    "HGETALL hash#",
+    "PTTL hash#",
+    "SMEMBERS index#",
+    "MGET old# new#",
+    "DEL new#",
+    "GETDEL new#",
+    "EXPIRE new# 100",
+    "EVAL return_redis.call('GET',KEYS[1]) 1 new#",
+    "EVAL return_redis.call('GET','new#') 0",
+    "SCAN 0",
+    "KEYS *",
+];
+
+/// Without a token, a minority cannot tell which keys and sessions exist. It fails their reads at
+/// once, until it has them.
+// Tests rule unknown-is-not-absent (V16).
+pub(super) fn reads_without_a_token(cluster: &Cluster) -> Result<()> {
+    let count = fastrand::usize(3..=5);
+    if cluster.mode == Mode::PrimaryBackup {
+        cluster.set("replication.backups", (count - 1) / 2);
+    }
+    let nodes = form(cluster, count)?;
+    let (minority, majority) = nodes.split_at(fastrand::usize(1..=(count - 1) / 2));
+    let (here, there) = (minority[0], majority[0]);
+    expect_replies(cluster, there, "SET old# 1; SADD set# a; SET prolonged# 1 EX 60", "OK")?;
+    cluster.partition(minority);
+    sleep(REFUSES_WITHIN);
+    cluster.await_health_of(majority, HEALS_WITHIN)?;
+    expect_replies(cluster, there, "SET new# 1; HSET hash# a 1; SADD index# a", "1")?;
+    expect_replies(cluster, there, "EXPIRE prolonged# 3600", "1")?;
+    expect_replies(cluster, there, "EXISTS unknown#", "0")?;
+    let mut user = Client::new();
+    cluster.get(&mut user, there, "/login?user=ada")?;
+    user.jar.forget_token();
+    sleep(60 * SECOND);
+
+    for number in 0..KEYS {
+        for command in NEED_THE_MAJORITY {
+            let Answer { reply, time } = send(cluster, here, command, number)?;
+            let fails_at_once = reply.is_error("LOADING") && time < SECOND / 10;
+            ensure!(fails_at_once, "a minority answers {command} with {reply} after {time:?}");
+        }
+        for (command, value) in [("GET old#", "1"), ("SMEMBERS set#", "[a]")] {
+            let reply = send(cluster, here, command, number)?.reply;
+            let is_elsewhere = cluster.mode == Mode::PrimaryBackup && reply.is_error("LOADING");
+            ensure!(reply.to_string() == value || is_elsewhere, "{command} gets {reply}");
+        }
+    }
+    let status = cluster.get(&mut Client::new(), here, "/count")?.status;
+    ensure!(status == 200, "a guest without cookies gets {status}");
+    let status = cluster.get(&mut Client::with_jar(user.jar.clone()), here, "/count")?.status;
+    ensure!(status == 503, "a session of the majority gets {status}");
+
+    cluster.partition(&[]);
+    let until = Instant::now() + HEALS_WITHIN;
+    let mut unread = Vec::from_iter(0..KEYS);
+    while !unread.is_empty() {
+        ensure!(Instant::now() < until, "the cluster does not heal: {:?}", cluster.healths());
+        let index = fastrand::usize(..unread.len());
+        let reply = send(cluster, here, "GET new#", unread[index])?.reply;
+        if !reply.is_error("LOADING") {
+            ensure!(reply.to_string() == "1", "a key of the majority is {reply} after the cut");
+            unread.remove(index);
+        }
+        sleep(SECOND / 100);
+    }
+    cluster.await_health(HEALS_WITHIN)?;
+    expect_replies(cluster, here, "MGET new# prolonged#", "[1 1]")?;
+    expect_replies(cluster, here, "EXISTS unknown#", "0")
+}
+
+fn send(cluster: &Cluster, node: usize, commands: &str, number: usize) -> Result<Answer> {
+    let commands = commands.replace('#', &number.to_string());
+    cluster.call(node, async |app| {
+        let mut answers = Vec::new();
+        let request = [Request { at: tokio::time::Instant::now(), commands }];
+        let keep = |_: &Request, answer| {
+            answers.push(answer);
+            Ok(())
+        };
+        app.port().exchange(&request, keep).await?;
+        Ok(answers.remove(0))
+    })?
+}
+
+/// Sends the commands for each number, and checks the last reply.
+fn expect_replies(cluster: &Cluster, node: usize, commands: &str, expected: &str) -> Result<()> {
+    for number in 0..KEYS {
+        let reply = send(cluster, node, commands, number)?.reply;
+        ensure!(reply.to_string() == expected, "{} answers {commands}: {reply}", node_name(node));
+    }
+    Ok(())
 }
 
 /// Half of the nodes or more crash, and start again without their memory.

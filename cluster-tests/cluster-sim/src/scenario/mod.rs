@@ -130,6 +130,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "killed-owner", run: round_trips::to_a_killed_owner },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
     Scenario { name: "minority-refuses", run: majority::cut },
+    Scenario { name: "minority-misses", run: majority::reads_without_a_token },
     Scenario { name: "majority-returns", run: majority::crash_and_return },
     Scenario { name: "majority-changes", run: majority::changing_sides },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
