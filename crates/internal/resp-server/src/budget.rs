@@ -10,6 +10,21 @@ const STEP_BYTES: usize = 8 << 10;
 /// sessions keep working while others fill their buffers.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
+/// What a share grows for.
+#[derive(Clone, Copy)]
+pub(crate) enum Demand {
+    Ordinary,
+    /// A command for very many keys. It gets only five eighths of the budget, so that many of them
+    /// leave room for ordinary clients with large sessions or long pipelines.
+    Bulk,
+}
+
+impl Demand {
+    pub(crate) const fn bulk_if(is_bulk: bool) -> Self {
+        if is_bulk { Self::Bulk } else { Self::Ordinary }
+    }
+}
+
 pub(crate) struct Budget {
     used: AtomicUsize,
     bytes_max: usize,
@@ -39,13 +54,17 @@ pub(crate) struct Share {
 impl Share {
     /// False if the share must grow and the budget has no room; it then keeps its size.
     #[must_use]
-    pub(crate) fn resize(&mut self, bytes: usize) -> bool {
+    pub(crate) fn resize(&mut self, bytes: usize, demand: Demand) -> bool {
         let bytes = bytes.next_multiple_of(STEP_BYTES);
         let Budget { used, bytes_max } = &*self.budget;
         if bytes < self.bytes {
             used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
         } else if bytes > self.bytes {
-            let limit = if bytes <= SMALL_BYTES_MAX { *bytes_max } else { bytes_max / 4 * 3 };
+            let limit = match demand {
+                Demand::Ordinary | Demand::Bulk if bytes <= SMALL_BYTES_MAX => *bytes_max,
+                Demand::Ordinary => bytes_max / 4 * 3,
+                Demand::Bulk => bytes_max / 8 * 5,
+            };
             let grow = |used: usize| Some(used + bytes - self.bytes).filter(|used| *used <= limit);
             if used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_err() {
                 return false;
@@ -70,12 +89,21 @@ mod tests {
     fn large_shares_leave_room_for_small_ones() {
         let budget = Budget::new(4 * SMALL_BYTES_MAX);
         let [mut large, mut small, mut late] = [(); 3].map(|()| budget.share());
-        assert!(large.resize(3 * SMALL_BYTES_MAX));
-        assert!(!large.resize(3 * SMALL_BYTES_MAX + 1));
-        assert!(small.resize(SMALL_BYTES_MAX));
-        assert!(!late.resize(1));
-        assert!(large.resize(1));
+        assert!(large.resize(3 * SMALL_BYTES_MAX, Demand::Ordinary));
+        assert!(!large.resize(3 * SMALL_BYTES_MAX + 1, Demand::Ordinary));
+        assert!(small.resize(SMALL_BYTES_MAX, Demand::Ordinary));
+        assert!(!late.resize(1, Demand::Ordinary));
+        assert!(large.resize(1, Demand::Ordinary));
         drop(small);
         assert_eq!(budget.used(), STEP_BYTES);
+    }
+
+    #[test]
+    fn bulk_commands_leave_room_for_large_shares() {
+        let budget = Budget::new(16 * SMALL_BYTES_MAX);
+        let [mut bulk, mut large] = [(); 2].map(|()| budget.share());
+        assert!(bulk.resize(10 * SMALL_BYTES_MAX, Demand::Bulk));
+        assert!(!large.resize(SMALL_BYTES_MAX + 1, Demand::Bulk));
+        assert!(large.resize(2 * SMALL_BYTES_MAX, Demand::Ordinary));
     }
 }

@@ -15,7 +15,9 @@ use resp::{
 };
 use tokio::time::Instant;
 
-use crate::limits::{COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, STRANGER_COMMAND_BYTES_MAX};
+use crate::limits::{
+    COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, REQUEST_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX,
+};
 use crate::migration::{self, Call, Control};
 use crate::pipeline::{Job, Pipeline};
 use crate::refusals::Refusal;
@@ -103,7 +105,7 @@ impl Client {
     }
 
     pub(crate) fn command_bytes_max(&self) -> usize {
-        if self.is_authenticated { COMMAND_BYTES_MAX } else { STRANGER_COMMAND_BYTES_MAX }
+        if self.is_authenticated { REQUEST_BYTES_MAX } else { STRANGER_COMMAND_BYTES_MAX }
     }
 
     /// The memory that the client's commands, replies and subscriptions take, in bytes.

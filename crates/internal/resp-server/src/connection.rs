@@ -21,9 +21,11 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use crate::budget::Share;
+use crate::budget::{Demand, Share};
 use crate::client::Client;
-use crate::limits::{BUFFERED_BYTES_MAX, LINGER_TIMEOUT, READ_BYTES, WRITE_TIMEOUT};
+use crate::limits::{
+    BUFFERED_BYTES_MAX, LINGER_TIMEOUT, ORDINARY_ARGUMENTS_MAX, READ_BYTES, WRITE_TIMEOUT,
+};
 use crate::listener::Stream;
 use crate::metrics::Disconnect;
 use crate::pipeline::Finished;
@@ -91,7 +93,9 @@ impl Connection {
         let mut commands_in_a_row = 0_usize;
         loop {
             let has_advanced = self.client.resume() || self.take_request();
-            if !self.share.resize(READ_BYTES + self.parser.size() + self.client.size()) {
+            let demand =
+                Demand::bulk_if(self.parser.announced_arguments() > ORDINARY_ARGUMENTS_MAX);
+            if !self.share.resize(READ_BYTES + self.parser.size() + self.client.size(), demand) {
                 return Err(Disconnect::Buffers);
             }
             if has_advanced {
@@ -167,7 +171,7 @@ impl Connection {
                 self.shared.metrics.commands.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
-                self.shared.metrics.count_disconnect(Disconnect::Protocol);
+                self.shared.metrics.count_protocol_error(error);
                 self.client.reply(&Reply::error(&error));
                 self.is_reading = false;
                 rest = &[];
@@ -178,7 +182,7 @@ impl Connection {
     }
 
     async fn close(self, ended: Result<(), Disconnect>) {
-        let Self { socket, parser, client, mut share, shared, .. } = self;
+        let Self { socket, parser, client, share, shared, .. } = self;
         if let Err(reason) = ended {
             shared.metrics.count_disconnect(reason);
         }
@@ -189,7 +193,7 @@ impl Connection {
             if can_explain { format!("-{}\r\n", Refusal::BuffersFull) } else { String::new() };
         drop(parser);
         client.abandon().await;
-        let _ = share.resize(0);
+        drop(share);
         if let Some(stream) = stream {
             close_after(stream, last_reply.as_bytes()).await;
         }

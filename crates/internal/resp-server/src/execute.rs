@@ -12,8 +12,8 @@ use resp::{Command, KeyCommand, KeyspaceCommand, Pattern, Reply, Scan, SetExpiry
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
-use crate::budget::Share;
-use crate::limits::BUFFERED_BYTES_MAX;
+use crate::budget::{Demand, Share};
+use crate::limits::{ORDINARY_ARGUMENTS_MAX, ORDINARY_LIST_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::pipeline::Confirmation;
 use crate::refusals::Refusal;
 use crate::scripts::ScriptError;
@@ -21,8 +21,8 @@ use crate::server::Shared;
 use crate::transactions::Part;
 use crate::{scripts, sorted_sets};
 
-/// How many keys of one command are deleted at the same time. Each waits for the other nodes.
-const DELETES_AT_ONCE: usize = 64;
+/// How many keys of one command are read or deleted at the same time. Each may wait for other nodes.
+const KEYS_AT_ONCE: usize = 64;
 
 /// A `DEL` with more names takes no turns, which would triple its work: it cleans up, and its count
 /// names no winner.
@@ -31,8 +31,8 @@ const DELETES_IN_TURN_MAX: usize = 1_000;
 /// Most keys that one step of a scan asks for. Other connections run between the steps.
 const PAGE_KEYS_MAX: usize = 1_000;
 
-/// What an element of a reply takes in memory, besides its content.
-const ELEMENT_BYTES: usize = size_of::<Reply>();
+/// What an element of a reply takes in memory, besides its content: its entry, and its encoded length.
+const ELEMENT_BYTES: usize = size_of::<Reply>() + "$1234567\r\n\r\n".len();
 
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
@@ -188,10 +188,12 @@ async fn run_for_keyspace(
 ) -> Outcome {
     Ok(match command {
         KeyspaceCommand::Get(names) => {
-            let mut values = Elements::new(shared);
-            for name in &names {
+            let mut values = Elements::new(shared, names.len());
+            let get = |name: Bytes| async move { keys.get(Key { database, name: &name }).await };
+            let mut reads = stream::iter(names).map(get).buffered(KEYS_AT_ONCE);
+            while let Some(read) = reads.next().await {
                 consume_budget().await;
-                match keys.get(Key { database, name }).await {
+                match read {
                     Err(KeyspaceError::WrongType) => values.push(None)?,
                     value => values.push(value?)?,
                 }
@@ -285,7 +287,7 @@ async fn delete_all(
         consume_budget().await;
         keys.delete(Key { database, name: &name }).await
     };
-    let deleted = stream::iter(names).map(delete).buffer_unordered(DELETES_AT_ONCE);
+    let deleted = stream::iter(names).map(delete).buffer_unordered(KEYS_AT_ONCE);
     let add = |count: keyspace::Result<usize>, deleted: keyspace::Result<bool>| async move {
         Ok(count? + usize::from(deleted?))
     };
@@ -294,7 +296,7 @@ async fn delete_all(
 
 async fn list_keys(shared: &Shared, database: u8, pattern: &Pattern) -> Outcome {
     let mut pages = Pages::new(&shared.keyspace, database);
-    let mut found = Elements::new(shared);
+    let mut found = Elements::new(shared, 0);
     while let Some(names) = pages.next().await? {
         for name in names {
             if matches(pattern, &name).await {
@@ -307,7 +309,7 @@ async fn list_keys(shared: &Shared, database: u8, pattern: &Pattern) -> Outcome 
 
 async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
     let page = shared.keyspace.scan(database, scan.cursor, scan.count.min(PAGE_KEYS_MAX)).await?;
-    let mut found = Elements::new(shared);
+    let mut found = Elements::new(shared, 0);
     for (name, kind) in page.keys {
         let is_wanted = |wanted: &Bytes| wanted.eq_ignore_ascii_case(kind_name(kind).as_bytes());
         let has_name = match &scan.pattern {
@@ -355,20 +357,26 @@ struct Elements {
     /// The sum of their lengths.
     bytes: usize,
     share: Share,
+    is_bulk: bool,
 }
 
 impl Elements {
-    fn new(shared: &Shared) -> Self {
-        Self { elements: Vec::new(), bytes: 0, share: shared.budget.share() }
+    /// `names` counts the keys or fields that the command names.
+    fn new(shared: &Shared, names: usize) -> Self {
+        let is_bulk = names > ORDINARY_ARGUMENTS_MAX;
+        Self { elements: Vec::new(), bytes: 0, share: shared.budget.share(), is_bulk }
     }
 
     fn push(&mut self, string: Option<Vec<u8>>) -> Result<(), Refusal> {
         self.bytes += string.as_ref().map_or(0, Vec::len);
         self.elements.push(string.into());
-        if self.bytes > BUFFERED_BYTES_MAX {
+        if self.bytes > REPLY_BYTES_MAX {
             return Err(Refusal::ReplyTooLarge);
         }
-        let has_room = self.share.resize(self.bytes + self.elements.len() * ELEMENT_BYTES);
+        // The strings still exist while the reply is encoded.
+        let memory = 2 * self.bytes + self.elements.len() * ELEMENT_BYTES;
+        self.is_bulk |= memory > ORDINARY_LIST_BYTES_MAX;
+        let has_room = self.share.resize(memory, Demand::bulk_if(self.is_bulk));
         if has_room { Ok(()) } else { Err(Refusal::BuffersFull) }
     }
 
@@ -398,7 +406,7 @@ async fn field_values(shared: &Shared, keys: &Keyspace, key: Key<'_>, fields: &[
     })
     .await?;
     // A field may be named many times, so the reply can be far larger than the hash.
-    let mut values = Elements::new(shared);
+    let mut values = Elements::new(shared, fields.len());
     for field in fields {
         consume_budget().await;
         values.push(wanted[&field[..]].clone())?;

@@ -2,9 +2,21 @@
 
 use std::time::Duration;
 
-/// Largest command, and largest sum of the commands in `MULTI`. A key holds far less; the rest is
-/// for commands with many names.
+/// Largest command of a client. A key holds far less; this is for [`resp::ARGUMENTS_MAX`] names of
+/// 96 bytes.
+pub(crate) const REQUEST_BYTES_MAX: usize = 16 << 20;
+
+/// Largest command of a script, and largest sum of the commands in `MULTI`.
 pub(crate) const COMMAND_BYTES_MAX: usize = 8 << 20;
+
+/// Largest reply of `KEYS`, `MGET` and `HMGET`: [`resp::ARGUMENTS_MAX`] sessions of 512 bytes.
+pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// A command with more arguments is a bulk command: it gets only a part of the budget.
+pub(crate) const ORDINARY_ARGUMENTS_MAX: usize = 1_024;
+
+/// So is a command whose list of strings takes more memory than this for its reply.
+pub(crate) const ORDINARY_LIST_BYTES_MAX: usize = 1 << 20;
 
 /// Largest command before `AUTH`, as in Redis.
 pub(crate) const STRANGER_COMMAND_BYTES_MAX: usize = 16 << 10;
@@ -17,7 +29,7 @@ pub(crate) const IN_FLIGHT_MAX: usize = 1_024;
 pub(crate) const PIPELINED_SCRIPT_KEYS_MAX: usize = 16;
 
 /// With this many bytes of running commands and unsent replies, further commands wait in the
-/// socket. It is also the largest reply of `KEYS` and `MGET`.
+/// socket.
 pub(crate) const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 /// Most channels and patterns of one connection. Each message is compared with all patterns.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use keyspace::KeyspaceCounts;
 use parking_lot::Mutex;
 use replica::Replica;
-use resp::Reply;
+use resp::{ProtocolError, Reply};
 
 use crate::refusals::{self, Refusal};
 
@@ -36,7 +36,7 @@ impl Disconnect {
 
     const fn explanation(self) -> &'static str {
         match self {
-            Self::Protocol => "it sent too large a command, or no RESP; turn off TLS in the client",
+            Self::Protocol => "it sent no RESP; turn off TLS in the client",
             Self::Buffers => "all buffers together have reached resp.buffers_bytes_max; raise it",
             Self::NotReading => "it does not read its replies; check the application",
             Self::Connections => "resp.connections_max is reached; raise it, or use a smaller pool",
@@ -92,9 +92,26 @@ impl Metrics {
     }
 
     pub(crate) fn count_disconnect(&self, reason: Disconnect) {
+        self.count_explained_disconnect(reason, reason.explanation());
+    }
+
+    pub(crate) fn count_protocol_error(&self, error: ProtocolError) {
+        use ProtocolError::{ArrayLength, Inline, NotAString, StringLength};
+        match error {
+            ProtocolError::TooManyArguments | ProtocolError::TooLarge { .. } => {
+                let explanation = format!("\"{error}\"; send less in one command");
+                self.count_explained_disconnect(Disconnect::Protocol, &explanation);
+            }
+            Inline | ArrayLength | NotAString | StringLength => {
+                self.count_disconnect(Disconnect::Protocol);
+            }
+        }
+    }
+
+    fn count_explained_disconnect(&self, reason: Disconnect, explanation: &str) {
         *self.disconnects.lock().entry(reason).or_default() += 1;
-        let message = format!("a client, and closed its connection: {}", reason.explanation());
-        self.count_refusal(reason.label(), &message);
+        let message = format!("a client, and closed its connection: {explanation}");
+        self.count_refusal(explanation, &message);
     }
 
     pub(crate) fn count_refusal(&self, kind: &str, message: &str) {

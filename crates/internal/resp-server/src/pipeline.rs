@@ -280,6 +280,8 @@ impl Pipeline {
             return;
         }
         reply.encode(protocol, &mut self.output);
+        // The spare capacity after a long list would count towards the budget.
+        self.output.shrink_to(2 * BUFFERED_BYTES_MAX);
         self.replies.pop_front();
         self.first += 1;
         while let Some(encoded) = self.replies.front_mut().and_then(Option::take) {

@@ -4,7 +4,7 @@ use keyspace::KeyspaceError;
 use replica::keyspace::PortRisk;
 use resp::CommandError;
 
-use crate::limits::{BUFFERED_BYTES_MAX, COMMAND_BYTES_MAX, SUBSCRIPTIONS_MAX};
+use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SUBSCRIPTIONS_MAX};
 use crate::scripts::{ScriptError, lacking_global};
 
 /// Why the port does not run a command. `Display` gives the reply. Clients match its beginning.
@@ -52,7 +52,7 @@ pub(crate) enum Refusal {
     #[error("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions")]
     TooManySubscriptions,
 
-    #[error("ERR the reply would exceed {BUFFERED_BYTES_MAX} bytes; use SCAN, or fewer names")]
+    #[error("ERR the reply would exceed {REPLY_BYTES_MAX} bytes; use SCAN, or fewer names")]
     ReplyTooLarge,
     #[error(
         "OOM the buffers of all clients together have reached resp.buffers_bytes_max; send less at \

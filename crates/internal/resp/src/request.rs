@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::parse_integer;
 
-/// Most arguments of one request. An empty one has 6 bytes on the wire, but 32 in memory.
-pub const ARGUMENTS_MAX: usize = 65_536;
+/// Most arguments of one request. Some stores name all sessions of a site in one `MGET` or `DEL`.
+pub const ARGUMENTS_MAX: usize = 131_072;
 
 /// Longest line that announces a length: a mark, 20 digits, and the line break.
 const LINE_BYTES_MAX: usize = 23;
@@ -56,9 +56,12 @@ pub enum ProtocolError {
          command is PING"
     )]
     Inline,
-    /// The length of the array is not a number, or above [`ARGUMENTS_MAX`].
+    /// The length of the array is not a number.
     #[error("ERR Protocol error: invalid multibulk length")]
     ArrayLength,
+    /// The length of the array is above [`ARGUMENTS_MAX`].
+    #[error("ERR Protocol error: the command has more than {ARGUMENTS_MAX} arguments")]
+    TooManyArguments,
     /// An element of the array is not a string.
     #[error("ERR Protocol error: expected '$'")]
     NotAString,
@@ -127,6 +130,12 @@ impl RequestParser {
         self.size + self.partial.capacity()
     }
 
+    /// The number of arguments that the incomplete request has announced.
+    #[must_use]
+    pub const fn announced_arguments(&self) -> usize {
+        self.count
+    }
+
     fn read_array_length(&mut self, input: &mut &[u8]) -> Result<(), ProtocolError> {
         let is_array = self.partial.first().or_else(|| input.first()) == Some(&b'*');
         let error = if is_array { ProtocolError::ArrayLength } else { ProtocolError::Inline };
@@ -135,7 +144,7 @@ impl RequestParser {
             None | Some(Line::Empty | Line::Array(..=0)) => {}
             Some(Line::Array(count)) => {
                 let count = usize::try_from(count).ok().filter(|count| *count <= ARGUMENTS_MAX);
-                self.count = count.ok_or(error)?;
+                self.count = count.ok_or(ProtocolError::TooManyArguments)?;
                 self.expected = Expected::StringLength;
             }
             Some(Line::Ping) => {
@@ -285,7 +294,7 @@ mod tests {
             ("PING / HTTP/1.1\r\n", ProtocolError::Inline),
             ("a line that does not end", ProtocolError::Inline),
             ("*1 / HTTP/1.1\r\n", ProtocolError::ArrayLength),
-            ("*65537\r\n", ProtocolError::ArrayLength),
+            ("*131073\r\n", ProtocolError::TooManyArguments),
             ("*1\r\n*", ProtocolError::NotAString),
             ("*1\r\n$-1\r\n", ProtocolError::StringLength),
             ("*1\r\n$1\r\nabc", ProtocolError::StringLength),
@@ -307,7 +316,7 @@ mod tests {
     #[test]
     fn an_announcement_takes_no_memory() {
         let mut parser = RequestParser::default();
-        let parsed = parser.parse(&mut &b"*65536\r\n$8000000\r\nabc"[..], 8 << 20);
+        let parsed = parser.parse(&mut &b"*131072\r\n$8000000\r\nabc"[..], 8 << 20);
         assert!(matches!(parsed, Ok(None)));
         assert_eq!(parser.size() + parser.arguments.capacity(), 3);
     }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use keyspace::{Key, Kind};
-use resp::{ARGUMENTS_MAX, DATABASES};
+use resp::DATABASES;
 
 use super::content::{ABSENT, FORBIDDEN, Shape, TYPES};
 use super::control::Move;
 use super::ledger::{Deletable, Ledger};
 use super::room::Room;
 use super::scope::{Pages, Scope};
-use super::store::BATCH_TIMEOUT;
+use super::store::{BATCH_TIMEOUT, ELEMENTS_MAX};
 use super::summary::{Group, Summary};
 use super::usage::Usage;
 use super::verdict::{Evidence, Verdict};
@@ -466,6 +466,6 @@ fn is_too_large(scope: &Scope<'_>, key: Key<'_>, shape: &Shape) -> bool {
         "set" => Kind::Set,
         _ => Kind::SortedSet,
     };
-    shape.elements > ARGUMENTS_MAX
+    shape.elements > ELEMENTS_MAX
         || !scope.keyspace.may_hold(key, kind, shape.elements, shape.bytes)
 }

@@ -8,7 +8,7 @@ use keyspace::{Condition, Expiry, Key, KeyspaceError};
 use keyspace::{Kind, ScoreIf, Ttl};
 use redis::{Pipeline, Value};
 use replica::keyspace::Keyspace;
-use resp::{ARGUMENTS_MAX, Protocol, Score};
+use resp::{Protocol, Score};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
@@ -19,6 +19,9 @@ use crate::limits::COMMAND_BYTES_MAX;
 
 /// Keys in one request to Redis, which serves no other client meanwhile.
 pub(super) const BATCH_KEYS: usize = 256;
+
+/// Most fields or members of a key that moves. Redis serves no other client while it reads them.
+pub(super) const ELEMENTS_MAX: usize = 65_536;
 
 /// Keys that are read or written in the cluster at once. Each write waits for the other nodes.
 const KEYS_AT_ONCE: usize = 128;
@@ -140,9 +143,8 @@ impl Store<'_> {
         match self {
             _ if names.is_empty() => Ok(Vec::new()),
             Self::Redis(redis) => {
-                // No client could write more with one command.
                 let read =
-                    scripts::read(&redis.prefix, database, names, COMMAND_BYTES_MAX, ARGUMENTS_MAX);
+                    scripts::read(&redis.prefix, database, names, COMMAND_BYTES_MAX, ELEMENTS_MAX);
                 let keys: Vec<(String, i64, Vec<Vec<u8>>, i64)> =
                     redis.ask(0, read, BATCH_TIMEOUT).await?;
                 let mut contents = Vec::new();

@@ -19,11 +19,21 @@ fn disconnects(node: &Node, reason: &str) -> u64 {
 #[test]
 fn input_beyond_a_limit_is_refused_before_it_arrives() {
     let node = Node::alone(&[]);
-    for start in ["*3\r\n$3\r\nSET\r\n$1\r\na\r\n$8388608\r\n", "*1000000\r\n", "*1\r\n*1\r\n"] {
+    for (start, error, logged) in [
+        ("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$16777216\r\n", "larger than 16777216", "16777216 bytes"),
+        ("*131073\r\n", "more than 131072 arguments", "131072 arguments"),
+        ("*1\r\n*1\r\n", "expected '$'", "turn off TLS"),
+    ] {
+        assert!(!node.process.errors().contains("turn off TLS"));
         let mut client = node.client();
         client.stream().write_all(start.as_bytes()).unwrap();
-        assert!(client.read().unwrap().is_error("ERR Protocol error"), "{start:?}");
+        let reply = client.read().unwrap();
+        assert!(
+            reply.is_error("ERR Protocol error") && reply.to_string().contains(error),
+            "{reply}"
+        );
         assert!(client.is_closed());
+        node.process.wait_for_error(logged).unwrap();
     }
     assert_eq!(disconnects(&node, "protocol"), 3);
 }
@@ -39,7 +49,7 @@ fn too_large_a_name_reply_transaction_or_subscription_is_only_an_error() {
             (&format!("GET {}", "n".repeat(1_025)), "-ERR a name or pattern is longer than 1024"),
             (&format!("SET a {}", "x".repeat(2 * MIB)), "-ERR"),
             (&format!("SET a {}", "x".repeat(VALUE_BYTES)), "OK"),
-            (&format!("MGET{}", " a".repeat(100)), "-ERR the reply would exceed"),
+            (&format!("MGET{}", " a".repeat(672)), "-ERR the reply would exceed 67108864"),
             (&format!("SUBSCRIBE{channels}"), "-ERR a connection has at most 1024"),
             ("MULTI", "OK"),
             (&echo, "QUEUED"),
@@ -47,6 +57,7 @@ fn too_large_a_name_reply_transaction_or_subscription_is_only_an_error() {
             ("EXEC", "-EXECABORT"),
         ],
     );
+    node.process.wait_for_error("the reply would exceed 67108864").unwrap();
 }
 
 /// Asks for 300 MB, and waits until the node has buffered what it will.

@@ -3,6 +3,7 @@
 mod access;
 mod alone;
 mod atomic;
+mod bulk;
 mod commands;
 mod differential;
 #[cfg(target_os = "linux")]
