@@ -161,7 +161,7 @@ pub(super) fn reads_without_a_token(cluster: &Cluster) -> Result<()> {
         }
     }
     let status = cluster.get(&mut Client::new(), here, "/count")?.status;
-    ensure!(status == 200, "a guest without cookies gets {status}");
+    ensure!(status == 401, "a guest without cookies gets {status}");
     let status = cluster.get(&mut Client::with_jar(user.jar.clone()), here, "/count")?.status;
     ensure!(status == 503, "a session of the majority gets {status}");
 

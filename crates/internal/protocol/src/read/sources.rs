@@ -159,9 +159,11 @@ impl ReadContext<'_> {
         let silent = |owner: Incarnation| {
             self.has_answered(read, owner) || !self.cluster.is_reachable(owner)
         };
+        // A cut may have stopped a change of owners for as long as it lasts.
+        // Rule unknown-is-not-absent (V16).
+        let is_stuck = self.outside_holders.is_minority && read.may_expire.is_none();
         self.has_waited_for_reconnect(read, now)
-            && !self.cluster.is_catching_up_with(read.key)
-            && !all_answered
+            && (is_stuck || (!self.cluster.is_catching_up_with(read.key) && !all_answered))
             && self.cluster.possible_holders(read.key.slot()).all(silent)
     }
 
