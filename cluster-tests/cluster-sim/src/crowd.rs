@@ -161,7 +161,8 @@ impl<'a> Crowd<'a> {
             if is_any_ready {
                 outage_since = None;
             } else {
-                let outage = outage_since.get_or_insert(Instant::now()).elapsed() + CHECK_INTERVAL;
+                let outage =
+                    outage_since.get_or_insert_with(Instant::now).elapsed() + CHECK_INTERVAL;
                 let mut report = self.report.lock();
                 report.longest_outage = report.longest_outage.max(outage);
             }
