@@ -5,10 +5,11 @@ use session::{Edit, Session, Time};
 
 use crate::message::Commit;
 
-/// The time in the register [`EXPIRES_AT`].
+/// The time in the register [`EXPIRES_AT`]; `None` also for the time that stands for "never".
 pub(crate) fn expires_at(session: &Session) -> Option<Time> {
     let time = session.attributes.register(EXPIRES_AT)?.first_chunk()?;
-    Some(Time(u64::from_be_bytes(*time)))
+    let time = u64::from_be_bytes(*time);
+    (time != u64::MAX).then_some(Time(time))
 }
 
 /// True if the commit creates a session that must be the only one of its user.

@@ -2,9 +2,10 @@
 
 use protocol::limits::{EVICTED_KEPT_MS, MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, TICK_MS};
 use protocol::{Ack, AckReport, Commit, CommitOutcome, Options, StateRef};
-use session::{RECORD_LIFE_MS_MAX, RECORD_USER_PREFIX};
+use session::reserved::EXPIRES_AT;
+use session::{Edit, RECORD_LIFE_MS_MAX, RECORD_USER_PREFIX};
 
-use crate::support::{IDLE_MS, Net, key, key_in, set, user};
+use crate::support::{IDLE_MS, Net, key, key_in, name, set, user};
 
 /// The second of two nodes has this memory limit, the first has plenty.
 fn small(options: &mut Options, bytes_max: usize) {
@@ -211,18 +212,22 @@ fn a_short_lived_tombstone_outlasts_idle_copies() {
 fn bound_record_kept_ms() {
     let mut net = Net::synced_with(2, |options| options.bytes_max = 40_000);
     fill_with_tombstones(&mut net);
-    let creation = net.creation_with(1, key(0), Vec::new(), |header| {
-        header.user = Some(user(RECORD_USER_PREFIX));
-        header.hard_deadline = header.created.hlc.time().plus(RECORD_LIFE_MS_MAX);
-        header.idle_ms = RECORD_LIFE_MS_MAX;
-    });
-    net.commit(1, creation);
-    let ended = net.now;
-    net.log_out(1, key(0), Ack::Local);
-    let Some(StateRef::Ended(tombstone)) = net.node(1).store().get(key(0)) else {
-        panic!("it has ended");
-    };
-    assert_eq!(tombstone.deadline, ended.plus(RECORD_KEPT_MS));
+    // A script writes this time when it removes a provisional expiry.
+    let never = Edit::SetRegister(name(EXPIRES_AT), u64::MAX.to_be_bytes().to_vec().into());
+    for (key, edits) in [(key(0), Vec::new()), (key(1_000), vec![never])] {
+        let creation = net.creation_with(1, key, edits, |header| {
+            header.user = Some(user(RECORD_USER_PREFIX));
+            header.hard_deadline = header.created.hlc.time().plus(RECORD_LIFE_MS_MAX);
+            header.idle_ms = RECORD_LIFE_MS_MAX;
+        });
+        net.commit(1, creation);
+        let ended = net.now;
+        net.log_out(1, key, Ack::Local);
+        let Some(StateRef::Ended(tombstone)) = net.node(1).store().get(key) else {
+            panic!("it has ended");
+        };
+        assert_eq!(tombstone.deadline, ended.plus(RECORD_KEPT_MS));
+    }
 }
 
 /// Tests rules keep-tombstones (T3) and writer-edition (E4): an evicted session that returns after
