@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::journal::{Event, Journal};
-use super::node::{Node, NodeView, Phase};
+use super::node::{Action, Node, NodeView, Phase};
 use super::setup::Setup;
 
 /// Interval for checking whether all nodes have ended.
@@ -42,12 +42,20 @@ impl Fleet {
         FleetView { now_ms: self.journal.now_ms(), nodes, events: self.journal.after(after) }
     }
 
-    /// Asks all nodes to end and waits for them. Nodes that are left after `time_limit` are killed
-    /// with this program.
+    /// Asks all nodes to end and waits for them. Nodes that are left after `time_limit` are killed.
     pub(super) async fn end(&self, time_limit: Duration) {
         for node in &self.nodes {
             node.end();
         }
+        self.wait_until_dead(time_limit).await;
+        for node in &self.nodes {
+            // This fails for a node that has ended.
+            let _ = node.act(Action::Kill);
+        }
+        self.wait_until_dead(time_limit).await;
+    }
+
+    async fn wait_until_dead(&self, time_limit: Duration) {
         let deadline = Instant::now() + time_limit;
         let is_running = |node: &Arc<Node>| node.phase() != Phase::Dead;
         while self.nodes.iter().any(is_running) && Instant::now() < deadline {
