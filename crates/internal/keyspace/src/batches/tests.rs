@@ -156,15 +156,13 @@ async fn no_write_of_another_client_copies_a_provisional_expiry() {
 /// Writes to [`KEY`] like a command that has read `seen`, and keeps its expiry. A member fills a record.
 async fn write(keys: &Keyspace, kind: Kind, seen: &Entry, item: u8) {
     let written = match kind {
-        Kind::String => {
-            Box::pin(keys.replace(KEY, seen, &[item], Expiry::Keep, Condition::Always)).await
-        }
+        Kind::String => keys.replace(KEY, seen, &[item], Expiry::Keep, Condition::Always).await,
         Kind::Hash => {
-            let fields = vec![write_field(&[item], b"v")];
-            Box::pin(keys.add((KEY, kind), seen, seen.live.first(), fields)).await
+            keys.add((KEY, kind), seen, seen.live.first(), vec![write_field(&[item], b"v")]).await
         }
         Kind::Set | Kind::SortedSet => {
-            Box::pin(keys.insert_elements((KEY, kind), seen, &[&[item; PART_BYTES]])).await
+            let member = vec![item; PART_BYTES];
+            keys.insert_elements((KEY, kind), seen, &[&member]).await
         }
     };
     assert_eq!(written, Ok(Attempt::Written));
