@@ -17,7 +17,7 @@ use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
 use crate::ports::{free_udp_ports, random_loopback_ip};
 use crate::process::Process;
-use crate::proxy::{Conditions, Proxy};
+use crate::proxy::{Conditions, Proxy, links_between};
 use crate::wait::TIMEOUT;
 
 mod nodes;
@@ -269,9 +269,12 @@ impl Cluster {
         self.nodes[node].variables.extend(variables);
     }
 
-    /// Removes a variable that the set-up gave to all nodes, so that its default applies.
+    /// Removes a variable from all nodes, so that its default applies from their next start on.
     pub(crate) fn remove_variable(&mut self, name: &str) {
         self.variables.retain(|(key, _)| key != name);
+        for node in &mut self.nodes {
+            node.variables.retain(|(key, _)| key != name);
+        }
     }
 
     pub fn node_count(&self) -> usize {
@@ -291,6 +294,18 @@ impl Cluster {
     pub fn delay_all_links(&self, delay: Duration) -> Result<()> {
         let proxy = self.proxy()?;
         proxy.set_conditions(&proxy.links(), Conditions { delay, ..Conditions::PERFECT });
+        Ok(())
+    }
+
+    /// Drops all datagrams between a node and the others. Needs a proxy.
+    pub fn cut_off(&self, node: usize) -> Result<()> {
+        self.proxy()?.cut(&links_between(&[node], &Vec::from_iter(0..self.node_count())));
+        Ok(())
+    }
+
+    /// Ends all cuts and delays. Needs a proxy.
+    pub fn heal_network(&self) -> Result<()> {
+        self.proxy()?.heal();
         Ok(())
     }
 

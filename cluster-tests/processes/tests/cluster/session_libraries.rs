@@ -5,35 +5,90 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-use processes::client::{Client, Response};
+use processes::client::{Client, CookieJar, Response};
 use processes::cluster::{Cluster, Setup, node_name};
 use processes::node_program::NodeProgram;
 use processes::process::Process;
-use processes::wait::{TIMEOUT, wait_until};
+use processes::wait::{TIMEOUT, wait_for, wait_until};
 use rustix::process::Signal;
 use test_support::program::build_examples;
 
 use super::program;
 
-static EXAMPLES: LazyLock<PathBuf> =
-    LazyLock::new(|| build_examples(&["axum_login", "actix_identity"]).unwrap());
+const NAMES: [&str; 2] = ["axum_login", "actix_identity"];
+
+static EXAMPLES: LazyLock<PathBuf> = LazyLock::new(|| build_examples(&NAMES).unwrap());
 
 struct Node {
     process: Process,
     http: SocketAddr,
 }
 
+/// What a node answers to a visit.
+#[derive(Debug, PartialEq, Eq)]
+enum Page {
+    /// The user is signed in, and this is the count of visits.
+    Visit(u64),
+    Guest,
+    Unavailable,
+}
+
+impl Node {
+    fn log_in(&self) -> CookieJar {
+        let mut client = Client::new();
+        let response = client.post(self.http, "/login", "user=ada&password=lovelace").unwrap();
+        assert_eq!(location(&response), Some("/"), "{response:?}");
+        client.jar
+    }
+
+    fn log_out(&self, jar: &CookieJar) {
+        let response = Client::with_jar(jar.clone()).post(self.http, "/logout", "").unwrap();
+        assert_eq!(location(&response), Some("/login"), "{response:?}");
+    }
+
+    /// The browser ignores new cookies, so it can try its session again.
+    fn visit(&self, jar: &CookieJar) -> Page {
+        let response = Client::with_jar(jar.clone()).get(self.http, "/").unwrap();
+        if response.status >= 500 {
+            return Page::Unavailable;
+        }
+        if location(&response) == Some("/login") {
+            return Page::Guest;
+        }
+        let Some((_, rest)) = response.body.split_once("Hello, ada. Visit ") else {
+            panic!("{response:?}");
+        };
+        Page::Visit(rest.split_once('.').unwrap().0.parse().unwrap())
+    }
+
+    /// Returns the count of the first visit that finds the session.
+    fn wait_for_session(&self, jar: &CookieJar) -> u64 {
+        let count = wait_for("the node serves the session", || match self.visit(jar) {
+            Page::Visit(count) => Some(count),
+            Page::Guest | Page::Unavailable => None,
+        });
+        count.unwrap()
+    }
+
+    fn wait_for_guest(&self, jar: &CookieJar) {
+        wait_until("the user is signed out", || self.visit(jar) == Page::Guest).unwrap();
+    }
+
+    fn is_ready(&self) -> bool {
+        Client::new().get_ok(self.http, "/health").is_ok()
+    }
+}
+
 /// Starts an application as a cluster of three nodes, and waits until all of them are ready.
-fn start(example: &str) -> (Cluster, [Node; 3]) {
-    // Only for its certificates and configurations.
-    let cluster = Cluster::prepare(&program(), 3, Setup::default()).unwrap();
+fn start(example: &str, setup: Setup<'_>) -> (Cluster, [Node; 3]) {
+    // Only for its certificates, configurations and proxy.
+    let cluster = Cluster::prepare(&program(), 3, setup).unwrap();
     let application = NodeProgram::at(EXAMPLES.join(example));
     let processes = [0, 1, 2].map(|node| {
         let config = cluster.path(&node_name(node)).join("node.toml");
         let mut command = application.command([config.as_os_str(), "127.0.0.1:0".as_ref()]);
         command.env("REPLICA__NODE__DRAIN_GRACE", "0s");
-        // On a busy machine, a write may take long to reach all nodes.
-        command.env("REPLICA__REPLICATION__ACK_TIMEOUT", "30s");
+        command.envs(setup.variables.iter().copied());
         Process::start(&mut command).unwrap()
     });
     let nodes = processes.map(|process| {
@@ -54,7 +109,9 @@ fn location(response: &Response) -> Option<&str> {
 
 /// Promises P1, P2, P3, without the token of `SessionLayer`.
 fn a_session_survives_a_crash_and_ends_everywhere(example: &str) {
-    let (_cluster, [mut n1, n2, mut n3]) = start(example);
+    // On a busy machine, a write may take long to reach all nodes.
+    let variables = &[("REPLICA__REPLICATION__ACK_TIMEOUT", "30s")];
+    let (_cluster, [mut n1, n2, mut n3]) = start(example, Setup { variables, ..Setup::default() });
     let mut client = Client::new();
     assert_eq!(location(&client.get(n1.http, "/").unwrap()), Some("/login"));
     for (form, next) in
@@ -71,6 +128,7 @@ fn a_session_survives_a_crash_and_ends_everywhere(example: &str) {
     expect_visit(&n3, 2);
     expect_visit(&n1, 3);
     n1.process.kill().unwrap();
+    assert!(!n1.is_ready());
     expect_visit(&n3, 4);
 
     let mut before_logout = Client::with_jar(client.jar.clone());
@@ -90,4 +148,70 @@ fn axum_login() {
 #[test]
 fn actix_identity() {
     a_session_survives_a_crash_and_ends_everywhere("actix_identity");
+}
+
+/// The tests mostly wait, so both applications run at once.
+fn with_each_example(test: fn(&str)) {
+    std::thread::scope(|scope| {
+        for example in NAMES {
+            let thread = std::thread::Builder::new().name(example.to_owned());
+            thread.spawn_scoped(scope, move || test(example)).unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_node_catches_up_after_a_pause() {
+    with_each_example(|example| {
+        let (_cluster, [n1, _n2, n3]) = start(example, Setup::default());
+        let [stays, leaves] = [n3.log_in(), n3.log_in()];
+        let count = n1.wait_for_session(&stays);
+        n1.wait_for_session(&leaves);
+
+        n3.process.pause().unwrap();
+        n1.process.wait_for_line("n3 does not answer").unwrap();
+        assert_eq!(n1.visit(&stays), Page::Visit(count + 1));
+        n1.log_out(&leaves);
+        let arrives = n1.log_in();
+
+        n3.process.signal(Signal::CONT).unwrap();
+        // The count may be stale, but a session from before the pause is never missing.
+        assert_ne!(n3.visit(&stays), Page::Guest);
+        n3.wait_for_guest(&leaves);
+        n3.wait_for_session(&arrives);
+        // A stale visit to the ended session has not revived it.
+        n1.wait_for_guest(&leaves);
+    });
+}
+
+#[test]
+fn both_sides_of_a_split_serve_and_then_merge() {
+    with_each_example(|example| {
+        // Links that only work or are cut draw no random numbers.
+        let (cluster, nodes) = start(example, Setup { proxy_seed: Some(0), ..Setup::default() });
+        let [n1, _, n3] = &nodes;
+        let [stays, leaves] = [n1.log_in(), n1.log_in()];
+        let stays_count = n3.wait_for_session(&stays);
+        let leaves_count = n3.wait_for_session(&leaves);
+
+        cluster.cut_off(2).unwrap();
+        n1.process.wait_for_line("n3 does not answer").unwrap();
+        let [of_majority, of_minority] = [n1.log_in(), n3.log_in()];
+        n3.wait_for_guest(&of_majority);
+        n1.wait_for_guest(&of_minority);
+        wait_until("both sides are ready", || nodes.iter().all(Node::is_ready)).unwrap();
+        // The smaller side sees neither these visits nor the logout.
+        wait_until("the larger side is ahead", || n1.wait_for_session(&stays) > stays_count)
+            .unwrap();
+        n1.log_out(&leaves);
+        assert_eq!(n3.visit(&stays), Page::Visit(stays_count + 1));
+        assert_eq!(n3.visit(&leaves), Page::Visit(leaves_count + 1));
+
+        cluster.heal_network().unwrap();
+        for node in &nodes {
+            node.wait_for_session(&of_majority);
+            node.wait_for_session(&of_minority);
+            node.wait_for_guest(&leaves);
+        }
+    });
 }

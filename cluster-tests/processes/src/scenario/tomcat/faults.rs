@@ -82,7 +82,7 @@ pub(super) fn a_node_without_a_majority_signs_nobody_out(site: &mut Site) -> Res
     held.expect(0, "get?k=user", "max")
 }
 
-fn expect_unavailable(response: &Response) -> Result<()> {
+pub(super) fn expect_unavailable(response: &Response) -> Result<()> {
     let keeps_cookie = response.set_cookies().next().is_none();
     ensure!(response.status == 503 && keeps_cookie, "this is not a plain 503: {response:?}");
     Ok(())

@@ -3,6 +3,7 @@
 
 mod faults;
 mod logins;
+mod outages;
 mod probe;
 mod races;
 mod sessions;
@@ -10,7 +11,7 @@ mod site;
 
 use anyhow::{Context as _, Result};
 
-use super::{ScenarioReport, ScenarioRun};
+use super::{Mode, ScenarioReport, ScenarioRun};
 pub(super) use probe::probe;
 use site::{NODES, Site};
 
@@ -26,9 +27,13 @@ const LOG_LINES_SHOWN: usize = 30;
 
 pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     run.status.step("starting");
-    let mut site = Site::start(run)?;
+    // In `primary-backup`, a node that is cut off lacks some of the sessions.
+    let has_outages = !run.settings.options.quick && run.settings.mode == Mode::AllToAll;
+    // Links that only work or are cut draw no random numbers.
+    let proxy_seed = has_outages.then_some(0);
+    let mut site = Site::start(run, proxy_seed)?;
     let mut report = run.new_report();
-    let checks = checks![
+    let mut checks = Vec::from(checks![
         sessions::the_examples_of_tomcat_work,
         sessions::every_tomcat_sees_each_change_and_tells_its_listeners,
         sessions::a_client_cannot_choose_its_id,
@@ -45,8 +50,15 @@ pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         races::parallel_logouts_tell_the_listeners_once,
         faults::a_missing_password_gets_503_and_a_remedy,
         faults::a_node_that_cannot_answer_gives_503,
-    ];
-    for (name, check) in checks {
+    ]);
+    if has_outages {
+        checks.extend(checks![
+            outages::a_tomcat_catches_up_after_its_node_has_paused,
+            outages::both_sides_of_a_split_serve_and_then_merge,
+            outages::sessions_survive_a_full_stop_only_with_persistence,
+        ]);
+    }
+    for (name, check) in &checks {
         run.status.step(name);
         if let Err(error) = check(&mut site) {
             report.fail(format!("{name}: {error:#}"));

@@ -34,11 +34,12 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn start(run: &ScenarioRun<'_>) -> Result<Self> {
+    pub(super) fn start(run: &ScenarioRun<'_>, proxy_seed: Option<u64>) -> Result<Self> {
         let installation = Installation::build()?;
         // The harness reads `/status.json`.
         let variables = &[("REPLICA__APP__CONTRACT", "true")];
-        let setup = Setup { variables, credentials: Credentials::Secret, ..Setup::default() };
+        let setup =
+            Setup { variables, proxy_seed, credentials: Credentials::Secret, ..Setup::default() };
         let mut cluster = run.prepare(NODES, setup)?;
         let ports = free_tcp_ports(2)?;
         let socket = format!("unix:{}", cluster.path("resp.sock").display());

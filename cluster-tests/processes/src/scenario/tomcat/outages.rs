@@ -1,0 +1,111 @@
+//! What the table of guarantees says of a pause, a split and a full stop, with the default settings.
+
+use anyhow::{Result, ensure};
+
+use super::faults::expect_unavailable;
+use super::site::{Browser, NODES, Site};
+use crate::cluster::{Nodes as _, members};
+use crate::scenario::load_test::start_founders;
+use crate::wait::{TIMEOUT, wait_for};
+
+/// The node that pauses or is cut off.
+const VICTIM: usize = 2;
+
+/// What `Shop.java` answers without a session.
+const GUEST: &str = "nobody";
+
+const USER: &str = "get?k=user";
+
+const LOG_FOLDER: &str = "REPLICA__PERSISTENCE__DIR";
+
+pub(super) fn a_tomcat_catches_up_after_its_node_has_paused(site: &mut Site) -> Result<()> {
+    let mut writes = log_in_everywhere(site, "nia")?;
+    let leaves = log_in_everywhere(site, "oli")?;
+
+    site.cluster.pause(VICTIM)?;
+    let is_removed = || site.cluster.status(0).is_ok_and(|it| members(&it).len() < NODES);
+    site.cluster.wait_until("the paused node is removed", is_removed)?;
+    writes.expect(0, "set?k=user&v=noa", "nia")?;
+    leaves.clone().expect(0, "logout", "null")?;
+    let arrives = site.log_in(0, "pam")?;
+    expect_unavailable(&writes.get(VICTIM, USER)?)?;
+
+    site.cluster.resume(VICTIM)?;
+    wait_for_user(&writes, VICTIM, "nia", "noa")?;
+    wait_for_user(&leaves, VICTIM, "oli", GUEST)?;
+    wait_for_user(&arrives, VICTIM, GUEST, "pam")?;
+    site.cluster.wait_for_full_copies()
+}
+
+pub(super) fn both_sides_of_a_split_serve_and_then_merge(site: &mut Site) -> Result<()> {
+    let mut writes = log_in_everywhere(site, "quin")?;
+    let mut leaves = log_in_everywhere(site, "rae")?;
+
+    let cluster = &site.cluster;
+    cluster.cut_off(VICTIM)?;
+    cluster.wait_until("each side is a cluster", || cluster.all(|it| members(it).len() < NODES))?;
+    cluster.wait_until_connected()?;
+    writes.expect(0, "set?k=user&v=quy", "quin")?;
+    writes.expect(VICTIM, USER, "quin")?;
+    leaves.clone().expect(0, "logout", "null")?;
+    leaves.expect(VICTIM, USER, "rae")?;
+    let mut of_majority = site.log_in(0, "sam")?;
+    let mut of_minority = site.log_in(VICTIM, "tia")?;
+    of_majority.expect(VICTIM, USER, GUEST)?;
+    of_minority.expect(0, USER, GUEST)?;
+
+    cluster.heal_network()?;
+    for node in 0..NODES {
+        wait_for_user(&writes, node, "quin", "quy")?;
+        wait_for_user(&leaves, node, "rae", GUEST)?;
+        wait_for_user(&of_majority, node, GUEST, "sam")?;
+        wait_for_user(&of_minority, node, GUEST, "tia")?;
+    }
+    cluster.wait_for_full_copies()
+}
+
+pub(super) fn sessions_survive_a_full_stop_only_with_persistence(site: &mut Site) -> Result<()> {
+    let mut unsaved = site.log_in(0, "uma")?;
+    let folder = site.cluster.path("logs").display().to_string();
+    for node in 0..NODES {
+        site.cluster.set_variables(node, [(LOG_FOLDER, folder.clone())]);
+    }
+    restart_all_nodes(site)?;
+    unsaved.expect_everywhere(USER, GUEST)?;
+
+    // Only the first Tomcat has copies of these sessions, so the others depend on the logs.
+    let mut writes = site.log_in(0, "val")?;
+    writes.expect(0, "set?k=user&v=vic", "val")?;
+    let mut leaves = site.log_in(0, "wes")?;
+    leaves.clone().expect(0, "logout", "null")?;
+    restart_all_nodes(site)?;
+    site.cluster.remove_variable(LOG_FOLDER);
+    writes.expect_everywhere(USER, "vic")?;
+    leaves.expect_everywhere(USER, GUEST)
+}
+
+fn restart_all_nodes(site: &mut Site) -> Result<()> {
+    let killed = site.cluster.terminate(&Vec::from_iter(0..NODES), TIMEOUT)?;
+    ensure!(killed.is_empty(), "nodes do not stop: {killed:?}");
+    start_founders(&mut site.cluster, NODES)
+}
+
+/// Returns once each Tomcat has served the new session.
+fn log_in_everywhere(site: &Site, user: &str) -> Result<Browser> {
+    let browser = site.log_in(0, user)?;
+    for node in 0..NODES {
+        wait_for_user(&browser, node, GUEST, user)?;
+    }
+    Ok(browser)
+}
+
+/// Until a Tomcat names the `current` user, it may only name the `stale` one or answer 503.
+fn wait_for_user(browser: &Browser, node: usize, stale: &str, current: &str) -> Result<()> {
+    let poll = || match browser.clone().get(node, USER) {
+        Ok(page) if page.status == 503 || (page.status == 200 && page.body == stale) => None,
+        answer => Some(answer),
+    };
+    let page = wait_for(&format!("Tomcat {node} answers {current:?}"), poll)??;
+    ensure!(page.status == 200 && page.body == current, "Tomcat {node}, for {current:?}: {page:?}");
+    Ok(())
+}
