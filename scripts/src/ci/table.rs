@@ -101,6 +101,7 @@ pub(super) const JOBS: &[Job] = &[
         ("mutants-long", "cargo x mutants"),
         ("mutant-tests", "cargo x mutant-tests"),
         ("cluster-long", "cargo x cluster"),
+        ("tomcat-long", "cargo x cluster --scenario tomcat --mode all-to-all"),
         ("chaos-long", "cargo x chaos --minutes 30"),
         ("redis", "RESP_COMMANDS=100000 cargo test --workspace --test program like_redis -- --ignored"),
         ("stores", "STORE_OPERATIONS=4 cargo test --workspace --test http sequences -- --include-ignored"),
