@@ -119,6 +119,8 @@ impl<'a> Audit<'a> {
     fn form(cluster: &'a Cluster, minority: usize, nodes: usize) -> Result<Self> {
         cluster.set("cluster.return_within", "2m");
         cluster.set("cluster.voters", 3);
+        // Users move between the sides, and the minority must go on taking their writes.
+        cluster.set("cluster.withdraw_when_split", false);
         cluster.form(nodes)?;
         let mut records = vec![Record::default(); SESSIONS];
         for (number, record) in records.iter_mut().enumerate() {

@@ -17,6 +17,8 @@ const BROWSERS: usize = 12;
 
 // Tests rule report-lost-writes (K3).
 pub(super) fn across_a_cut(cluster: &Cluster) -> Result<()> {
+    // The lone node must go on serving. The scenarios in `splits` have the default.
+    cluster.set("cluster.withdraw_when_split", false);
     cluster.form(3)?;
     let leader = cluster.leader()?;
     let lone = in_turn(cluster, &[leader, (leader + 1) % 3]);
