@@ -42,6 +42,8 @@ pub(super) fn retired_seed(cluster: &Cluster) -> Result<()> {
 
 // Tests rule logout-outlasts-merge (D13).
 pub(super) fn end_beyond_a_cut(cluster: &Cluster) -> Result<()> {
+    // The tokens would prove the split, and the second side would not call their sessions unknown.
+    cluster.set("cluster.withdraw_when_split", false);
     cluster.form(4)?;
     let [left, right] = split_for_long(cluster)?;
     let mut users = Users::default();
