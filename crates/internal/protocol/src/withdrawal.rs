@@ -39,9 +39,13 @@ const NOTICE_MS: u64 = 20_000;
 /// node outside of the balancer, so this is also the outage if the higher side dies.
 const WITHDRAWN_MS: u64 = 120_000;
 
-/// For this many milliseconds after its return or its founding, a minority waits for a proof before
-/// it signs anybody out.
+/// After its return or its founding, a minority waits for a proof before it signs anybody out: for
+/// this many milliseconds from its first visitor.
 const PROBATION_MS: u64 = 30_000;
+
+/// Without visitors, the probation ends after this many milliseconds. A load balancer may need
+/// five checks, 30 s apart, before it takes a node back.
+const PROBATION_MS_MAX: u64 = 300_000;
 
 /// The share of other sides is measured among this many of the latest visitors. Each session counts
 /// once, however often its cookie is sent.
@@ -159,7 +163,7 @@ impl Withdrawal {
     pub fn handle_tick(&mut self, reach: Reach, now: Time) {
         if self.is_withdrawn && now >= self.proven_until {
             self.is_withdrawn = false;
-            self.probation_until = now.plus(PROBATION_MS);
+            self.probation_until = now.plus(PROBATION_MS_MAX);
             self.visitors.clear();
         }
         self.follow(reach, now);
@@ -179,6 +183,7 @@ impl Withdrawal {
         now: Time,
     ) {
         let Some(own) = self.side(now) else { return };
+        self.probation_until = self.probation_until.min(now.plus(PROBATION_MS));
         let stamps = writes.iter().map(|(incarnation, hlc)| Timestamp { hlc, incarnation });
         let Some(last_write) = stamps.max() else { return };
         if own.standing == SideStanding::Majority {
@@ -260,7 +265,7 @@ impl Withdrawal {
         };
         let is_first = self.reach.processes.is_empty();
         if is_first {
-            self.probation_until = now.plus(PROBATION_MS);
+            self.probation_until = now.plus(PROBATION_MS_MAX);
         }
         if is_first || reach.is_majority() && !has_shrunk || now.since(since) >= SETTLE_MS {
             self.adopt(reach, now);

@@ -73,7 +73,7 @@ impl TestNode {
         self.withdrawal.handle_visitor(key, &write.into(), token.side, self.now);
     }
 
-    /// So many new visitors come with this token. Returns whether the node is withdrawn then.
+    /// This many new visitors come with this token. Returns whether the node is withdrawn then.
     fn visit(&mut self, visitors: usize, token: Token) -> bool {
         for _ in 0..visitors {
             self.sessions += 1;
@@ -277,9 +277,35 @@ fn bound_withdrawn_ms_and_probation_ms() {
     assert!(node.withdrawal.is_withdrawn());
     node.wait(TICK_MS);
     assert!(!node.withdrawal.is_withdrawn());
-    node.wait(PROBATION_MS - TICK_MS);
+    for _ in 0..PROBATION_MS / TICK_MS {
+        assert!(node.may_lack_sessions());
+        node.visit(1, node.write());
+    }
+    assert!(!node.may_lack_sessions());
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[test]
+fn a_node_that_a_slow_balancer_takes_back_still_waits_for_a_proof() {
+    let mut returned = withdrawn();
+    returned.wait(WITHDRAWN_MS);
+    for mut node in [returned, TestNode::start(&[3], 3)] {
+        let old_login = node.plain_write_of(1);
+        node.wait(150_000);
+        assert!(!node.visit(1, old_login));
+        assert!(node.may_lack_sessions(), "the first visitor is not signed out");
+        node.wait(PROBATION_MS / 2);
+        assert!(node.may_lack_sessions());
+        assert!(node.withdraws_for(node.plain_write_of(1)));
+    }
+}
+
+#[test]
+fn bound_probation_ms_max() {
+    let mut node = TestNode::start(&[3], 3);
+    node.wait(PROBATION_MS_MAX - TICK_MS);
     assert!(node.may_lack_sessions());
-    node.wait(TICK_MS);
+    node.visit(1, node.write());
     assert!(!node.may_lack_sessions());
 }
 
