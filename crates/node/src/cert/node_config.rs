@@ -129,6 +129,7 @@ impl fmt::Display for NodeConfig<'_> {
             writeln!(
                 f,
                 "# This node founds a cluster alone. Other nodes use its address as their seed.\n\
+                 # List them here too, so that this node looks for them after a restart.\n\
                  seeds = []"
             )?;
         } else {
