@@ -47,7 +47,10 @@ fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
         let running = cluster.running();
         for &node in &running {
             let Ok(health) = cluster.get(&mut client, node, "/health") else { continue };
-            withdrawn += usize::from(health.body.contains(WITHDRAWN));
+            if health.body.contains(WITHDRAWN) {
+                withdrawn += 1;
+                check_alive(cluster, &mut client, node)?;
+            }
             if health.status == 200 {
                 ready.extend(cluster.process(node));
             }
@@ -67,4 +70,12 @@ fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
         }
     }
     Ok(was_cut)
+}
+
+/// A liveness probe must not restart a node that has withdrawn. The node may have ended meanwhile.
+fn check_alive(cluster: &Cluster, client: &mut Client, node: usize) -> Result<()> {
+    if let Ok(live) = cluster.get(client, node, "/live") {
+        ensure!(live.status == 200, "/live of a withdrawn node is {}: {}", live.status, live.body);
+    }
+    Ok(())
 }

@@ -153,6 +153,29 @@ pub(super) fn delete_during_cut(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Both sides serve, and miss each other's writes until the network is repaired.
+pub(super) fn split_brain(cluster: &Cluster) -> Result<()> {
+    const DELETED: u8 = 2;
+    fn read_all(cluster: &Cluster, node: usize) -> Result<Vec<Option<u8>>> {
+        (0..=DELETED).map(|name| get(cluster, node, name)).collect()
+    }
+    cluster.form(2)?;
+    set(cluster, 0, DELETED, 1, Condition::Always)?;
+    cluster.partition(&[0]);
+    sleep(20 * SECOND + up_to(2 * RETURN_WITHIN));
+    for node in 0..2 {
+        set(cluster, node, node as u8, 1, Condition::Always)?;
+    }
+    ensure!(delete(cluster, 0, DELETED)?, "the key is missing");
+    let apart = [read_all(cluster, 0)?, read_all(cluster, 1)?];
+    ensure!(apart == [[Some(1), None, None], [None, Some(1), Some(1)]], "the sides read {apart:?}");
+    cluster.partition(&[]);
+    cluster.await_health(HEALS_WITHIN)?;
+    let merged = [read_all(cluster, 0)?, read_all(cluster, 1)?];
+    ensure!(merged == [[Some(1), Some(1), None]; 2], "after the repair they read {merged:?}");
+    Ok(())
+}
+
 /// Keys are deleted after the wait for a log, which then returns.
 // Tests rule unrestored-is-not-absent (J7).
 pub(super) fn delete_while_set_aside(cluster: &Cluster) -> Result<()> {

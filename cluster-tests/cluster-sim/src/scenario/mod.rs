@@ -229,6 +229,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
     Scenario { name: "keys-survivor", run: survivor::limiter_on_new_keys },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
+    Scenario { name: "keys-split", run: keys::split_brain },
 ];
 
 impl Scenario {
