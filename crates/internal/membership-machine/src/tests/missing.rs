@@ -154,6 +154,26 @@ fn a_seed_that_has_never_answered_is_missing_until_an_operator_forgets_it() {
     }
 }
 
+/// Tests rule withdraw-on-proof (G13): only a node that expects others may withdraw.
+#[test]
+fn a_node_expects_failed_members_and_unanswered_seeds_at_once() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    fail(&mut node, "c");
+    node.machine.handle_found(found(&[Lists(vec![at("a"), at("b"), Silent])]));
+    progress_after(&mut node, 0);
+    assert_eq!(node.machine.expected_nodes(), 3);
+
+    for (seeds, expected) in [
+        (Lists(vec![at("a")]), 1),
+        (Lists(vec![at("a"), Silent, Silent]), 3),
+        (Lookup::NoSuchName, 2),
+    ] {
+        let mut node = leader_of(&["a"], &[seeds]);
+        progress_after(&mut node, 0);
+        assert_eq!(node.machine.expected_nodes(), expected);
+    }
+}
+
 #[test]
 fn a_forgotten_address_counts_again_once_a_node_has_answered_there() {
     let mut node = leader_of(&["a"], &[Lists(vec![at("a"), Silent])]);

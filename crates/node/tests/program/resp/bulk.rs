@@ -27,7 +27,7 @@ fn for_all(command: &str, numbers: impl Iterator<Item = usize>) -> Vec<u8> {
     encode([command.to_owned()].into_iter().chain(numbers.map(name)))
 }
 
-/// Returns the replies to an `MGET` and a `DEL` of so many names, and to a `DBSIZE` afterwards. The
+/// Returns the replies to an `MGET` and a `DEL` with many names, and to a `DBSIZE` afterwards. The
 /// `MGET` repeats the stored sessions, and ends with a missing one.
 fn list_and_clear(port: SocketAddr, names: usize) -> [Reply; 3] {
     let mut client = RespClient::connect(port).unwrap();
