@@ -169,9 +169,7 @@ fn edge_violation(owner: &str, allowed: &[&str], package: &str) -> Option<String
         return Some(format!("`{owner}` must not depend on `{package}`"));
     }
     let (_, keeper) = FENCED.iter().find(|(fenced, _)| *fenced == package)?;
-    // Benchmarks compare this project with the libraries that it uses.
-    let is_free = *keeper == owner || owner == "benchmarks";
-    (!is_free).then(|| format!("only `{keeper}` may depend on `{package}`"))
+    (*keeper != owner).then(|| format!("only `{keeper}` may depend on `{package}`"))
 }
 
 /// All dependencies of a package, including those of single targets.
