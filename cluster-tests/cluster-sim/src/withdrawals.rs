@@ -1,5 +1,6 @@
 //! Checks that nodes withdraw only in a split, and never all of them (rules G12 and G13).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -20,6 +21,37 @@ pub(crate) const WITHDRAWN: &str = "this node has withdrawn";
 /// The side that serves may be unready for this long while its members change.
 const UNREADY_MAX: Duration = Duration::from_secs(5);
 
+/// The last writes of a side that has ended make others withdraw for this long (rule G13).
+const PROOF_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// Follows the nodes that serve, to tell whether the highest side may have ended.
+#[derive(Default)]
+struct ReadyNodes {
+    /// Those of the last check that found any.
+    latest: BTreeMap<usize, Arc<Process>>,
+    /// When a ready node has ended that was cut off from all other ready nodes. The two sides have
+    /// served at once, so the lower one may not have withdrawn yet.
+    side_ended: Option<Instant>,
+}
+
+impl ReadyNodes {
+    fn note(&mut self, cluster: &Cluster, ready: BTreeMap<usize, Arc<Process>>) {
+        self.side_ended.take_if(|ended| ended.elapsed() > PROOF_AGE_MAX);
+        for (&node, process) in &self.latest {
+            if process.is_stopping()
+                && ready.keys().all(|&other| cluster.network.separates(node, other))
+            {
+                self.side_ended = Some(Instant::now());
+            }
+        }
+        self.latest = ready;
+    }
+
+    fn may_highest_side_have_ended(&self) -> bool {
+        self.side_ended.is_some() || self.latest.values().any(|process| process.is_stopping())
+    }
+}
+
 /// Runs `act`, and watches the nodes meanwhile.
 pub(crate) fn watch(cluster: &Cluster, act: impl FnOnce() -> Result<()>) -> Result<()> {
     let (mut watched, result) = in_background(1, |_, is_over| watch_health(cluster, is_over), act);
@@ -33,7 +65,7 @@ pub(crate) fn watch(cluster: &Cluster, act: impl FnOnce() -> Result<()>) -> Resu
 fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
     let mut client = Client::new().with_timeout(SECOND);
     let mut was_cut = false;
-    let mut last_ready: Vec<Arc<Process>> = Vec::new();
+    let mut ready_nodes = ReadyNodes::default();
     let mut last_served = Instant::now();
     while !is_over() {
         sleep(SECOND / 2);
@@ -42,7 +74,7 @@ fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
             continue;
         }
         was_cut = true;
-        let mut ready = Vec::new();
+        let mut ready = BTreeMap::new();
         let mut withdrawn = 0;
         let running = cluster.running();
         for &node in &running {
@@ -51,16 +83,18 @@ fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
                 withdrawn += 1;
                 check_alive(cluster, &mut client, node)?;
             }
-            if health.status == 200 {
-                ready.extend(cluster.process(node));
+            if health.status == 200
+                && let Ok(process) = cluster.process(node)
+            {
+                ready.insert(node, process);
             }
         }
         if withdrawn == 0 || !ready.is_empty() {
             last_served = Instant::now();
         }
         if !ready.is_empty() {
-            last_ready = ready;
-        } else if withdrawn > 0 && !last_ready.iter().any(|process| process.is_stopping()) {
+            ready_nodes.note(cluster, ready);
+        } else if withdrawn > 0 && !ready_nodes.may_highest_side_have_ended() {
             let is_brief = withdrawn < running.len() && last_served.elapsed() < UNREADY_MAX;
             ensure!(
                 is_brief,

@@ -156,6 +156,12 @@ impl Network {
         !self.state.lock().cuts.is_empty()
     }
 
+    /// True if at least one direction between these nodes is cut.
+    pub(crate) fn separates(&self, one: usize, other: usize) -> bool {
+        let cuts = &self.state.lock().cuts;
+        cuts.contains(&(one, other)) || cuts.contains(&(other, one))
+    }
+
     /// For this time, the node does not even reach its own address.
     pub(crate) fn keep_offline(&self, node: usize, time: Duration) {
         self.state.lock().offline_until.insert(node, now() + time);
