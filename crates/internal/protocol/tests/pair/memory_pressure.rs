@@ -62,11 +62,12 @@ fn no_session_begins_that_exceeds_an_owners_limit() {
 fn a_full_node_takes_an_expiry_and_nothing_longer() {
     let mut net = Net::synced_with(2, |options| small(options, 4_000));
     fill(&mut net, 0);
-    for (length, is_taken) in [(18, false), (17, true)] {
+    let [too_long, longest] = [18, 17].map(|length| {
         let expiry = Edit::SetRegister(name(EXPIRES_AT), vec![u8::MAX; length].into());
-        let outcome = net.try_commit(1, net.edits(1, key(0), vec![expiry]));
-        assert_eq!(outcome != CommitOutcome::Full, is_taken, "{length} bytes: {outcome:?}");
-    }
+        net.try_commit(1, net.edits(1, key(0), vec![expiry]))
+    });
+    assert_eq!(too_long, CommitOutcome::Full);
+    assert!(matches!(longest, CommitOutcome::Done(_)), "{longest:?}");
 }
 
 /// Tests rule memory-pressure (M1): the reported memory pressure of a silent node expires.
