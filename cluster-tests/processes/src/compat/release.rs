@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 9] = [
+const RELEASES: [ReleaseTraits; 10] = [
+    ReleaseTraits {
+        commit: "244c1b343d71d622aeb7e051497ea8fdb407b28f",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "f057c4841059b4cec31298c02ad5674c79964e29",
         wire_version: 7,
