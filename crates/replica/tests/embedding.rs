@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::any::type_name;
 use std::future::pending;
+use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
@@ -129,6 +131,40 @@ async fn raft_logs_only_if_it_is_asked_to_whatever_a_second_layer_takes() {
 }
 
 #[tokio::test]
+async fn the_filter_for_this_crate_shows_the_warning_about_another_secret() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let log = Log::start("replica=info", "off");
+    let first = start().await;
+    let text = format!(
+        "node = {{ name = 'n2', listen = '127.0.0.1:0' }}
+         cluster = {{ secret = '{}', seeds = ['{}'] }}",
+        generate_secret(),
+        first.local_addr()
+    );
+    let _second = Replica::start(Config::from_toml(&text, ".").unwrap()).await.unwrap();
+    let is_refusal = |line: &str| line.contains(": refused ") && line.contains("cluster.secret");
+    let warned = async {
+        while !log.text().lines().any(is_refusal) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let warned = tokio::time::timeout(Duration::from_secs(20), warned).await;
+    assert!(warned.is_ok(), "{}", log.text());
+}
+
+/// The target of a line begins with the name of its crate, as the name of a type does.
+#[test]
+fn the_filter_for_this_crate_covers_each_of_its_parts_that_logs() {
+    for name in [
+        type_name::<transport::Endpoint>(),
+        type_name::<membership::RaftStore>(),
+        type_name::<membership_machine::MembershipMachine>(),
+    ] {
+        assert!(name.starts_with("replica"), "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_handler_records_in_the_span_of_its_application() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let log = Log::start("info", "debug");
@@ -141,7 +177,6 @@ async fn a_handler_records_in_the_span_of_its_application() {
 #[tokio::test]
 async fn a_dropped_node_leaves_no_thread_task_or_socket() {
     use std::fs;
-    use std::time::Duration;
 
     fn workers() -> usize {
         let threads = fs::read_dir("/proc/self/task").unwrap().flatten();

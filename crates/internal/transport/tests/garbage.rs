@@ -5,6 +5,8 @@
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
+extern crate replica_transport as transport;
+
 #[allow(dead_code, reason = "this test uses only a part of it")]
 #[path = "loopback/support/mod.rs"]
 mod support;

@@ -3,6 +3,8 @@
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
+extern crate replica_transport as transport;
+
 mod duplicates;
 mod expiry;
 mod identify;
