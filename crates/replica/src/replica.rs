@@ -205,7 +205,7 @@ impl Replica {
     /// # let app = axum::Router::new();
     /// # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     /// # let shutdown_signal = || async {};
-    /// axum::serve(listener, app.merge(replica.health_routes()))
+    /// axum::serve(listener, replica.health_routes().merge(app))
     ///     .with_graceful_shutdown(replica.drain_on(shutdown_signal()))
     ///     .await?;
     /// assert!(!replica.health().is_ready());

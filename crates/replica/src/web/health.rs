@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{RawPathParams, Request};
 use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderName, StatusCode};
+use axum::http::{HeaderName, Method, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -13,12 +13,13 @@ use tower::ServiceExt as _;
 use crate::replica::Replica;
 
 const HEALTH: &str = "/health";
-pub(super) const LIVE: &str = "/live";
+const LIVE: &str = "/live";
 
 impl Replica {
     /// Serves `/health`: 200 with `ok` or `ok, but …` while this node serves every session,
-    /// otherwise 503 with the reason. Merge these routes after adding the layer, because they need
-    /// no session.
+    /// otherwise 503 with the reason. Write `replica.health_routes().merge(app)`, after adding your
+    /// layers to `app`. In the other order, axum hides paths without a route from those layers,
+    /// unless `app` has a fallback.
     ///
     /// See the example of [`stop_after`](Self::stop_after). [`serve`](Self::serve) adds these
     /// routes for you.
@@ -47,18 +48,6 @@ impl Replica {
         Router::new().route(path, get(move || std::future::ready(liveness(&replica))))
     }
 
-    /// Adds the health routes to `app`, unless it has its own.
-    pub(super) async fn with_health_routes(&self, app: Router) -> Router {
-        if !has_route(&app, HEALTH).await {
-            return app.merge(self.health_routes());
-        }
-        tracing::info!(
-            "the application answers {HEALTH} itself: to tell a balancer when this node is ready \
-             or drains, use Replica::health there, or merge Replica::health_routes_at"
-        );
-        app
-    }
-
     /// Serves the [metrics](Self::metrics) under `/metrics`, for Prometheus.
     ///
     /// They tell how many users are signed in, and the names of your nodes. So
@@ -81,9 +70,50 @@ impl Replica {
     }
 }
 
+/// Answers `/health` and `/live` beside an application.
+#[derive(Clone)]
+pub(super) struct Probes {
+    replica: Replica,
+    /// A copy of the application, with the health routes. It must serve no other path, because the
+    /// merge has removed the layers from its default fallback.
+    routes: Router,
+    /// The node answers `/live` if the application refuses it. A route would take the path away
+    /// from wildcards and fallbacks.
+    answers_live: bool,
+}
+
+impl Probes {
+    pub(super) async fn new(replica: &Replica, app: &Router) -> Self {
+        let mut routes = app.clone();
+        if has_route(app, HEALTH).await {
+            tracing::info!(
+                "the application answers {HEALTH} itself: to tell a balancer when this node is \
+                 ready or drains, use Replica::health there, or merge Replica::health_routes_at"
+            );
+        } else {
+            routes = routes.merge(replica.health_routes());
+        }
+        Self { replica: replica.clone(), routes, answers_live: !has_route(app, LIVE).await }
+    }
+
+    pub(super) fn covers(request: &Request) -> bool {
+        matches!(request.uri().path(), HEALTH | LIVE)
+    }
+
+    pub(super) async fn answer(&self, request: Request) -> Response {
+        let asks_live =
+            request.uri().path() == LIVE && matches!(*request.method(), Method::GET | Method::HEAD);
+        let Ok(response) = self.routes.clone().oneshot(request).await;
+        if asks_live && self.answers_live && response.status().is_client_error() {
+            return liveness(&self.replica);
+        }
+        response
+    }
+}
+
 /// True if `app` has a route for a GET of exactly this path. A router does not list its routes, so
 /// this asks a copy in which no handler or layer of the application runs.
-pub(super) async fn has_route(app: &Router, path: &str) -> bool {
+async fn has_route(app: &Router, path: &str) -> bool {
     // A route such as `/{page}` matches too, but does not conflict.
     let found = async |captures: RawPathParams, _: Request, _: Next| {
         if captures.iter().next().is_none() { StatusCode::OK } else { StatusCode::NOT_FOUND }
@@ -109,7 +139,7 @@ fn answer(replica: &Replica) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, no_store, retry, text).into_response()
 }
 
-pub(super) fn liveness(replica: &Replica) -> Response {
+fn liveness(replica: &Replica) -> Response {
     // A shard that is locked for good makes the probe time out.
     replica.shared.driver.for_each_shard(|_| {});
     let no_store = [(CACHE_CONTROL, "no-store")];

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::header::CONNECTION;
-use axum::http::{HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderValue, StatusCode, Version};
 use axum::response::Response;
 use axum::serve::IncomingStream;
 use tokio::net::TcpListener;
@@ -19,8 +19,9 @@ use tokio::sync::watch;
 use tower::{ServiceExt as _, service_fn};
 
 use super::connection::Socket;
+use super::event_stream;
+use super::health::Probes;
 use super::listener::ConnectionListener;
-use super::{event_stream, health};
 use crate::error::ServeError;
 use crate::replica::Replica;
 use crate::signal::shutdown_signal;
@@ -45,9 +46,9 @@ impl Replica {
     /// }
     /// ```
     ///
-    /// It adds the [health routes](Self::health_routes). At the shutdown, it drains like
-    /// [`drain_on`](Self::drain_on), ends all event streams, waits at most 15 s for other open
-    /// requests, and [stops](Self::stop) the node.
+    /// It adds the [health routes](Self::health_routes), and passes every other path to `app` and
+    /// its layers. At the shutdown, it drains like [`drain_on`](Self::drain_on), ends all event
+    /// streams, waits at most 15 s for other open requests, and [stops](Self::stop) the node.
     ///
     /// If `app` has its own `/health`, that one answers; see
     /// [`health_routes_at`](Self::health_routes_at). [`/live`](Self::live_routes_at) is served too,
@@ -82,7 +83,9 @@ impl Replica {
         listener: TcpListener,
         app: Router,
     ) -> Result<(), ServeError> {
-        Site { replica: self.clone(), app, answers_live: false }.serve(signal, listener).await
+        // This builds the routes now instead of in each request.
+        let app = app.with_state(());
+        Site { replica: self.clone(), app, probes: None }.serve(signal, listener).await
     }
 
     /// Runs your own `server`, whose graceful shutdown waits for [`drain_on`](Self::drain_on), and
@@ -96,7 +99,7 @@ impl Replica {
     /// # let app = axum::Router::new();
     /// # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     /// # let shutdown_signal = || async {};
-    /// let server = axum::serve(listener, app.merge(replica.health_routes()))
+    /// let server = axum::serve(listener, replica.health_routes().merge(app))
     ///     .with_graceful_shutdown(replica.drain_on(shutdown_signal()));
     /// replica.stop_after(server).await?;
     /// assert!(!replica.health().is_ready());
@@ -142,9 +145,9 @@ impl Replica {
         listener: TcpListener,
         app: Router,
     ) -> Result<(), ServeError> {
-        let answers_live = !health::has_route(&app, health::LIVE).await;
-        let app = self.with_health_routes(app).await;
-        Site { replica: self.clone(), app, answers_live }.serve(signal, listener).await?;
+        let app = app.with_state(());
+        let probes = Some(Probes::new(self, &app).await);
+        Site { replica: self.clone(), app, probes }.serve(signal, listener).await?;
         Ok(self.stop().await?)
     }
 }
@@ -154,19 +157,16 @@ impl Replica {
 struct Site {
     replica: Replica,
     app: Router,
-    /// The node answers `/live` if the application refuses it. A route would take the path away
-    /// from wildcards and fallbacks.
-    answers_live: bool,
+    /// `None` if the application answers all paths.
+    probes: Option<Probes>,
 }
 
 impl Site {
     async fn serve(
-        mut self,
+        self,
         signal: impl Future<Output = ()> + Send + 'static,
         listener: TcpListener,
     ) -> Result<(), ServeError> {
-        // This builds the routes now instead of in each request.
-        self.app = self.app.with_state(());
         let (listener, port) = ConnectionListener::new(listener)?;
         let (closing, closed) = watch::channel(false);
         let replica = self.replica.clone();
@@ -200,16 +200,13 @@ struct Client {
 
 impl Client {
     async fn answer(self: Arc<Self>, mut request: Request) -> Result<Response, Infallible> {
-        let Site { replica, app, answers_live } = &self.site;
-        let is_probe = *answers_live
-            && request.uri().path() == health::LIVE
-            && matches!(*request.method(), Method::GET | Method::HEAD);
+        let Site { replica, app, probes } = &self.site;
         let is_http_1 = request.version() <= Version::HTTP_11;
         request.extensions_mut().insert(ConnectInfo(self.address));
-        let Ok(mut response) = app.clone().oneshot(request).await;
-        if is_probe && response.status().is_client_error() {
-            response = health::liveness(replica);
-        }
+        let Ok(mut response) = match probes {
+            Some(probes) if Probes::covers(&request) => Ok(probes.answer(request).await),
+            Some(_) | None => app.clone().oneshot(request).await,
+        };
         let is_draining = replica.shared.is_draining.load(Ordering::Relaxed);
         if is_draining && is_http_1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
             // Otherwise the shutdown may close the connection just as the next request is sent.
