@@ -207,7 +207,8 @@ impl Session {
         let now = self.repository().now();
         let (key, context) = {
             let working = self.working();
-            let prolongs = working.options.prolongs && !working.found.is_unavailable();
+            let is_use = working.options.prolongs && !working.options.defers_use;
+            let prolongs = is_use && !working.found.is_unavailable();
             let needs_touch = prolongs && working.data.needs_touch(now);
             let Some(key) = working.found.key().filter(|_| needs_touch) else { return };
             (key, working.found.context.clone())

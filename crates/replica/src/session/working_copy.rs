@@ -67,6 +67,8 @@ pub(super) struct Options {
     pub(super) ack_level: Option<Ack>,
     /// False if this request does not count as a use of the session.
     pub(super) prolongs: bool,
+    /// True while a streamed body has yet to show whether the request is a use.
+    pub(super) defers_use: bool,
     /// When a web request has opened the session. Other callers use a session only by saving it.
     pub(super) requested_at: Option<Time>,
     /// Lower limit for both timeouts of a new session, for adapters.
@@ -99,6 +101,7 @@ impl WorkingCopy {
                 limits,
                 ack_level: None,
                 prolongs: true,
+                defers_use: false,
                 requested_at: None,
                 lifetime_ms_min: 0,
             },

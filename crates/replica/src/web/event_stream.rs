@@ -12,8 +12,7 @@ pub(super) fn end_with<F>(mut response: Response, closed: impl FnOnce() -> F) ->
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    let content = response.headers().get(CONTENT_TYPE);
-    if !content.is_some_and(|content| content.as_bytes().starts_with(b"text/event-stream")) {
+    if !is_event_stream(&response) {
         return response;
     }
     // Otherwise nginx holds events back until its buffer is full.
@@ -22,4 +21,9 @@ where
         .entry("x-accel-buffering")
         .or_insert(const { HeaderValue::from_static("no") });
     response.map(|events| Body::from_stream(events.into_data_stream().take_until(closed())))
+}
+
+pub(super) fn is_event_stream(response: &Response) -> bool {
+    let content = response.headers().get(CONTENT_TYPE);
+    content.is_some_and(|content| content.as_bytes().starts_with(b"text/event-stream"))
 }

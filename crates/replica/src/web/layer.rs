@@ -197,7 +197,7 @@ impl SessionLayer {
     }
 
     /// Lets every request under this layer keep its session alive. By default, a request counts
-    /// only if its handler asks for the session or the user.
+    /// only if its handler or its streamed body asks for the session or the user.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

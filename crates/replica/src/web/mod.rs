@@ -1,6 +1,7 @@
 //! Integration with axum: the layer with cookies and commits, the extractors, and error responses.
 //! No other module depends on HTTP.
 
+mod body_use;
 mod connection;
 mod cookies;
 mod csrf;

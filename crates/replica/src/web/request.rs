@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use axum::extract::Request;
@@ -21,7 +22,7 @@ use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts, reword};
 use super::layer::{Render, Settings};
 use super::refused_cookies::CookieRefusal;
-use super::{event_stream, grpc};
+use super::{body_use, event_stream, grpc};
 use crate::error::Error;
 use crate::limits::SLOW_REQUEST;
 use crate::session::Session;
@@ -62,6 +63,8 @@ struct Inner {
     outer: Weak<Self>,
     /// Empty until a handler asks for the session.
     opened: OnceCell<ClientSession>,
+    /// True once the application has asked for the session, or a layer prolongs on every request.
+    is_use: AtomicBool,
 }
 
 impl RequestSession {
@@ -85,6 +88,7 @@ impl RequestSession {
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
             opened: OnceCell::new(),
+            is_use: AtomicBool::new(false),
         }))
     }
 
@@ -107,9 +111,14 @@ impl RequestSession {
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
     pub(super) async fn session(&self) -> Session {
+        let session = self.open().await.session().clone();
+        self.0.is_use.store(true, Ordering::Relaxed);
+        session
+    }
+
+    async fn open(&self) -> &ClientSession {
         let repository = &self.0.settings.replica.repository;
-        let opened = self.0.opened.get_or_init(|| ClientSession::open(repository, self.client()));
-        opened.await.session().clone()
+        self.0.opened.get_or_init(|| ClientSession::open(repository, self.client())).await
     }
 
     /// All that the request says about its session.
@@ -153,20 +162,37 @@ impl RequestSession {
             if let Some(opened) = self.0.opened.get() {
                 opened.touch();
             }
-            self.prolong_if_asked(&self.0.settings);
+            if self.0.settings.prolongs_always {
+                self.prolong_unless_opened();
+            }
         }
     }
 
     /// Carries out what the status allows of the plan, and adds cookies to the response. An error
     /// replaces the response.
     pub(super) async fn finish(&self, mut response: Response, span: &Span) -> Response {
+        if self.0.settings.prolongs_always {
+            self.0.is_use.store(true, Ordering::Relaxed);
+        }
         // A streamed body or a task has kept the request, and may ask for the session when the
         // headers have left.
         if Arc::strong_count(&self.0) > 1 && !self.0.opened.initialized() {
-            Box::pin(self.session()).await.do_not_prolong();
+            let opened = Box::pin(self.open()).await;
+            if body_use::may_count(&response) {
+                opened.defer_use();
+                response = body_use::count(
+                    response,
+                    self.clone(),
+                    &self.0.settings.replica.shared.spawner,
+                );
+            } else {
+                opened.session().do_not_prolong();
+            }
         }
         let Some(opened) = self.0.opened.get() else {
-            self.prolong_if_asked(&self.0.settings);
+            if self.0.is_use.load(Ordering::Relaxed) {
+                self.prolong_unless_opened();
+            }
             self.keep_page_out_of_history(response.headers_mut());
             return self.end_event_stream(self.render(response));
         };
@@ -192,14 +218,24 @@ impl RequestSession {
         self.end_event_stream(response)
     }
 
-    /// Counts a request that has not opened its session as a use, if these settings want that.
-    fn prolong_if_asked(&self, settings: &Settings) {
-        if settings.prolongs_always && !self.0.opened.initialized() {
-            let prolong =
-                ClientSession::prolong(settings.replica.repository.clone(), self.client());
+    /// Counts a request that has not opened its session as a use.
+    fn prolong_unless_opened(&self) {
+        if !self.0.opened.initialized() {
+            let replica = &self.0.settings.replica;
+            let prolong = ClientSession::prolong(replica.repository.clone(), self.client());
             // If another node has the session, a new task waits for it.
-            FinishOnDrop::new(&settings.replica.shared.spawner, prolong).now_or_never();
+            FinishOnDrop::new(&replica.shared.spawner, prolong).now_or_never();
         }
+    }
+
+    /// Records the use that [`finish`](Self::finish) has left to the body. Returns false if the
+    /// request is no use so far.
+    pub(super) fn record_deferred_use(&self) -> bool {
+        let is_use = self.0.is_use.load(Ordering::Relaxed);
+        if is_use && let Some(opened) = self.0.opened.get() {
+            opened.record_deferred_use();
+        }
+        is_use
     }
 
     /// A script may fill a page with user data although its handler has not asked for the session.
@@ -375,7 +411,13 @@ impl NestedRequest {
     /// A layer with its own `on_error` renders here, so that middleware further out gets that page.
     pub(super) fn finish(mut self, settings: &Settings, mut response: Response) -> Response {
         self.status = self.request.status_of(&response);
-        self.request.prolong_if_asked(settings);
+        if settings.prolongs_always {
+            if body_use::may_count(&response) {
+                self.request.0.is_use.store(true, Ordering::Relaxed);
+            } else {
+                self.request.prolong_unless_opened();
+            }
+        }
         if settings.on_error.is_some() {
             response = self.request.render(response);
             let status = RenderedStatus { before: self.status, after: response.status() };

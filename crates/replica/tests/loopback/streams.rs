@@ -1,22 +1,26 @@
 //! Bodies that are produced after the headers have left.
 
 use std::io;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
-use axum::http::HeaderName;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, VARY};
+use axum::http::{HeaderName, StatusCode};
 use axum::routing::get;
-use futures_util::{FutureExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use replica::testing::Browser;
 use replica::{Replica, Session, SessionLayer};
 use tower::ServiceExt as _;
 
 use crate::log::Log;
 use crate::support::{
-    BrowserExt as _, THEME, app, page, request, streamed, until_user_has, user_of, visited,
+    BrowserExt as _, THEME, app, page, reopen, request, signed_in, streamed, until_user_has,
+    user_of, visited,
 };
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test]
 async fn a_body_is_personal_only_if_it_can_ask_for_the_session() {
@@ -40,10 +44,93 @@ async fn a_body_that_merely_keeps_its_request_prolongs_no_session() {
         Body::from_stream(stream::once(async move { io::Result::Ok(request.uri().to_string()) }))
     });
     for _ in 0..2 {
-        node.advance_clock(std::time::Duration::from_secs(20 * 60));
+        node.advance_clock(20 * MINUTE);
         ada.ok(&app, "/").await;
     }
     assert_eq!(node.sessions_of("ada").await.unwrap(), []);
+}
+
+/// Routes whose handlers leave the session to the body.
+fn streamed_pages() -> Router {
+    let polls = async |request: Request| {
+        let extensions = request.into_parts().0.extensions;
+        let rest = stream::once(async move {
+            let session = Session::from_extensions(&extensions).await.unwrap();
+            drop(extensions);
+            tokio::task::yield_now().await;
+            session.do_not_prolong();
+            io::Result::Ok("rest")
+        });
+        Body::from_stream(stream::iter([Ok("head")]).chain(rest))
+    };
+    let keeps = async |request: Request| {
+        Body::from_stream(stream::once(async move { io::Result::Ok(request.uri().to_string()) }))
+    };
+    let events = async |request: Request| {
+        ([(CONTENT_TYPE, "text/event-stream")], streamed(request, user_of))
+    };
+    let upgrades =
+        async |request: Request| (StatusCode::SWITCHING_PROTOCOLS, streamed(request, user_of));
+    Router::new()
+        .route("/takes", get(async |request: Request| streamed(request, user_of)))
+        .route("/keeps", get(keeps))
+        .route("/polls", get(polls))
+        .route("/events", get(events))
+        .route("/upgrades", get(upgrades))
+}
+
+#[tokio::test]
+async fn a_streamed_page_keeps_its_user_signed_in_as_a_handler_does() {
+    let node = Replica::local().await.unwrap();
+    let default = SessionLayer::new(&node);
+    let prolonging = default.clone().prolong_on_every_request();
+    let nested = streamed_pages().layer(prolonging.clone()).layer(default.clone());
+    for (layers, app, expected) in [
+        ("default", streamed_pages().layer(default), &["/takes"][..]),
+        ("prolonging", streamed_pages().layer(prolonging), &["/takes", "/keeps"]),
+        ("nested", nested, &["/takes", "/keeps", "/events", "/upgrades"]),
+    ] {
+        let mut prolonging_paths = Vec::new();
+        for path in ["/takes", "/keeps", "/polls", "/events", "/upgrades"] {
+            let session = signed_in(&node, "ada").await;
+            let mut browser = Browser::with_session(&session);
+            for _ in 0..4 {
+                node.advance_clock(20 * MINUTE);
+                browser.get(&app, path).await;
+            }
+            if reopen(&node, &session).await.is_signed_in() {
+                prolonging_paths.push(path);
+            }
+        }
+        assert_eq!(prolonging_paths, expected, "{layers}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_body_counts_once_while_it_streams() {
+    let node = Replica::local().await.unwrap();
+    let app = page(&node, async |request: Request| {
+        let user = streamed(request, user_of).into_data_stream();
+        Body::from_stream(user.chain(stream::pending()))
+    });
+    let session = signed_in(&node, "ada").await;
+    let cookie =
+        format!("{}={}", node.config().session().cookie.name, session.id().unwrap().to_cookie());
+    node.advance_clock(20 * MINUTE);
+    let answer = app.oneshot(request("GET", "/", &[("cookie", &cookie)])).await.unwrap();
+    let mut body = answer.into_body().into_data_stream();
+    assert_eq!(body.next().await.unwrap().unwrap(), "ada");
+    let counted = async {
+        while reopen(&node, &session).await.expires() == session.expires() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(MINUTE, counted).await.expect("the use is recorded");
+    node.advance_clock(20 * MINUTE);
+    drop(body);
+    assert!(reopen(&node, &session).await.is_signed_in());
+    node.advance_clock(20 * MINUTE);
+    assert!(!reopen(&node, &session).await.is_signed_in(), "the end of the body has counted again");
 }
 
 #[tokio::test]

@@ -141,6 +141,20 @@ impl ClientSession {
         self.session.touch();
     }
 
+    /// Keeps commits without edits from counting as a use, until
+    /// [`record_deferred_use`](Self::record_deferred_use).
+    pub(crate) fn defer_use(&self) {
+        self.session.working().options.defers_use = true;
+    }
+
+    /// Only the first call after [`defer_use`](Self::defer_use) counts.
+    pub(crate) fn record_deferred_use(&self) {
+        let was_deferred = std::mem::take(&mut self.session.working().options.defers_use);
+        if was_deferred {
+            self.touch();
+        }
+    }
+
     /// Discards at once what the `outcome` does not allow.
     pub(crate) fn limit_plan(&self, outcome: HandlerOutcome) {
         let mut working = self.session.working();
