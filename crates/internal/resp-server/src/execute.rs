@@ -13,7 +13,7 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use crate::budget::{Demand, Share};
-use crate::limits::{ORDINARY_ARGUMENTS_MAX, ORDINARY_LIST_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::limits::{BUFFERED_BYTES_MAX, ORDINARY_ARGUMENTS_MAX, REPLY_BYTES_MAX};
 use crate::pipeline::Confirmation;
 use crate::refusals::Refusal;
 use crate::scripts::ScriptError;
@@ -373,9 +373,12 @@ impl Elements {
         if self.bytes > REPLY_BYTES_MAX {
             return Err(Refusal::ReplyTooLarge);
         }
-        // The strings still exist while the reply is encoded.
-        let memory = 2 * self.bytes + self.elements.len() * ELEMENT_BYTES;
-        self.is_bulk |= memory > ORDINARY_LIST_BYTES_MAX;
+        // The strings still exist while the reply is encoded. A thread encodes one reply at a time,
+        // so that copy counts only if it exceeds what a pipeline may buffer anyway.
+        let is_large = self.bytes > BUFFERED_BYTES_MAX;
+        let copies = if is_large { 2 } else { 1 };
+        let memory = copies * self.bytes + self.elements.len() * ELEMENT_BYTES;
+        self.is_bulk |= is_large || self.elements.len() > ORDINARY_ARGUMENTS_MAX;
         let has_room = self.share.resize(memory, Demand::bulk_if(self.is_bulk));
         if has_room { Ok(()) } else { Err(Refusal::BuffersFull) }
     }

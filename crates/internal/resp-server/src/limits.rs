@@ -12,11 +12,13 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// Largest reply of `KEYS`, `MGET` and `HMGET`: [`resp::ARGUMENTS_MAX`] sessions of 512 bytes.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// A command with more arguments is a bulk command: it gets only a part of the budget.
+/// A command with more arguments, or more strings in its reply, is a bulk command: it gets only a
+/// part of the budget. So is a command whose strings exceed [`BUFFERED_BYTES_MAX`].
 pub(crate) const ORDINARY_ARGUMENTS_MAX: usize = 1_024;
 
-/// So is a command whose list of strings takes more memory than this for its reply.
-pub(crate) const ORDINARY_LIST_BYTES_MAX: usize = 1 << 20;
+/// After a longer reply, the output of a connection keeps no spare capacity. Only a collection can
+/// be longer, so a pipeline of large sessions does not move its output for each of them.
+pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 2 << 20;
 
 /// Largest command before `AUTH`, as in Redis.
 pub(crate) const STRANGER_COMMAND_BYTES_MAX: usize = 16 << 10;

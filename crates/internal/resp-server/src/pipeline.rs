@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use resp::{Protocol, Reply};
 
-use crate::limits::{BUFFERED_BYTES_MAX, IN_FLIGHT_MAX, READ_BYTES};
+use crate::limits::{BUFFERED_BYTES_MAX, IN_FLIGHT_MAX, READ_BYTES, SHORT_REPLY_BYTES_MAX};
 
 /// What a command takes in memory besides its arguments and its future: entries in the queues.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
@@ -279,9 +279,11 @@ impl Pipeline {
             self.replies[(number - self.first) as usize] = Some(encoded);
             return;
         }
+        let start = self.output.len();
         reply.encode(protocol, &mut self.output);
         // The spare capacity after a long list would count towards the budget.
-        self.output.shrink_to(2 * BUFFERED_BYTES_MAX);
+        let is_long = self.output.len() - start > SHORT_REPLY_BYTES_MAX;
+        self.output.shrink_to(if is_long { 0 } else { 2 * BUFFERED_BYTES_MAX });
         self.replies.pop_front();
         self.first += 1;
         while let Some(encoded) = self.replies.front_mut().and_then(Option::take) {

@@ -66,6 +66,30 @@ fn a_list_keeps_its_order_although_some_keys_are_on_other_nodes() {
     compare_with_redis(&nodes[0], STORED);
 }
 
+/// Three connections share an eighth of the usual budget, so 24 fit into all of it.
+#[test]
+fn lists_that_a_pipeline_could_hold_get_three_quarters_of_the_budget() {
+    const REPLY_BYTES: usize = 7 << 20;
+    let node = Node::alone(&[("REPLICA__RESP__BUFFERS_BYTES_MAX", "32MiB")]);
+    for names in [7, 1_000] {
+        let value = "x".repeat(REPLY_BYTES / names);
+        let mut clients = [(); 3].map(|()| node.client());
+        assert_eq!(clients[0].call(["SET", &name(0), &value]).unwrap(), Reply::ok());
+        for client in &mut clients {
+            client.stream().write_all(&for_all("MGET", std::iter::repeat_n(0, names))).unwrap();
+        }
+        // A reply stays in the buffers until its client reads, so wait until all three have begun.
+        for client in &mut clients {
+            client.stream().peek(&mut [0]).unwrap();
+        }
+        let expected = Reply::Array(vec![Reply::bulk(&value); names]);
+        for client in &mut clients {
+            let reply = client.read().unwrap();
+            assert!(reply == expected, "{names} names: {:.200}", reply.to_string());
+        }
+    }
+}
+
 /// The budget and the commands have an eighth of their usual sizes.
 #[test]
 #[ignore = "sends 45 MB"]
