@@ -9,7 +9,7 @@ readonly APPLICATIONS=cluster-tests/applications
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 readonly PACKAGES=(
     node-express node-redis nodejs php-cli php-redis redis-server redis-tools
-    php-laravel-framework php-symfony-http-foundation php-symfony-lock
+    php-laravel-framework php-symfony-framework-bundle php-symfony-lock php-symfony-yaml
     php-symfony-cache php-symfony-rate-limiter ruby-rack-attack
     ruby-railties ruby-redis-actionpack ruby-webrick
 )
@@ -35,4 +35,4 @@ fi
 
 debian "${PACKAGES[@]}"
 cargo build -q --locked -p rust-apps
-exec cargo x cluster --scenario applications --scenario leave-redis "$@"
+exec cargo x cluster --scenario applications --scenario app-outages --scenario leave-redis "$@"

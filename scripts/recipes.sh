@@ -51,7 +51,7 @@ check_nginx() {
 }
 
 check_haproxy() {
-    debian haproxy haproxy && cargo x cluster --scenario haproxy
+    debian haproxy haproxy && cargo x cluster --scenario haproxy --scenario haproxy-sidecar
 }
 
 # One mode with each version of Compose. Version 1 does not start with later Python libraries.

@@ -1,5 +1,5 @@
 <?php
-// Laravel with sessions in Redis. Each route locks its session.
+// Laravel with sessions in Redis. Each route locks its session, unless the query has `unlocked`.
 
 use Illuminate\Config\Repository;
 use Illuminate\Foundation\Application;
@@ -10,8 +10,8 @@ require 'Illuminate/autoload.php';
 
 // The queue and the cache use the default connection, whose socket does not exist here.
 $own = ['REDIS_HOST' => getcwd() . '/own-redis.sock', 'REDIS_PORT' => 0];
-$env = parse_ini_string(getenv('SETUP_2')) + $own;
-$connections = eval('return [' . getenv('SETUP_1') . '];');
+$env = parse_ini_string(getenv('SETUP_3')) + $own;
+$connections = eval('return [' . getenv('SETUP_2') . '];');
 if (array_diff_assoc($own, $env) || isset($connections['default']) || isset($connections['cache'])) {
     throw new RuntimeException('the lines of the manual move the Redis of the application');
 }
@@ -49,6 +49,14 @@ function me(): string
     return session()->has('user') ? session('user') . ' ' . session('visits') : 'nobody';
 }
 
+function visit(): string
+{
+    if (session()->has('user')) {
+        session()->increment('visits');
+    }
+    return me();
+}
+
 $routes = [
     '/browse' => function () {
         session(['cart' => 'book']);
@@ -60,11 +68,10 @@ $routes = [
         return me();
     },
     '/me' => fn () => me(),
-    '/visit' => function () {
-        if (session()->has('user')) {
-            session()->increment('visits');
-        }
-        return me();
+    '/visit' => fn () => visit(),
+    '/slow' => function (Request $request) {
+        fread(fsockopen('127.0.0.1', (int) $request->query('gate')), 1);
+        return visit();
     },
     '/logout' => function () {
         session()->invalidate();
@@ -72,7 +79,10 @@ $routes = [
     },
 ];
 foreach ($routes as $path => $action) {
-    // A lock that is not released outlasts the wait of the next request.
-    $app['router']->get($path, $action)->middleware(StartSession::class)->block(600, 10);
+    $route = $app['router']->get($path, $action)->middleware(StartSession::class);
+    if (!$request->has('unlocked')) {
+        // A lock that is not released outlasts the wait of the next request.
+        $route->block(600, 10);
+    }
 }
 $app['router']->dispatch($request)->send();

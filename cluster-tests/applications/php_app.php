@@ -1,5 +1,5 @@
 <?php
-// PHP with the session handler of phpredis.
+// PHP with the session handler of phpredis. If the variable LOCKS is set, it locks its sessions.
 
 // phpredis reports a failed write or lock only as a notice or warning.
 set_error_handler(function (int $level, string $message): bool {
@@ -9,7 +9,7 @@ set_error_handler(function (int $level, string $message): bool {
 });
 ini_set('log_errors', '1');
 ini_set('error_log', '/dev/stderr');
-eval(getenv('SETUP_0'));
+eval(str_replace('try {', 'try {' . (getenv('LOCKS') ? getenv('SETUP_1') : ''), getenv('SETUP_0')));
 
 function me(): string
 {
@@ -30,6 +30,9 @@ switch (parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH)) {
     case '/me':
         $answer = me();
         break;
+    case '/slow':
+        fread(fsockopen('127.0.0.1', (int) $_GET['gate']), 1);
+        // no break
     case '/visit':
         if (isset($_SESSION['user'])) {
             $_SESSION['visits']++;

@@ -1,61 +1,113 @@
 <?php
-// Symfony with sessions in Redis. Each request locks its session, and /me shares that lock.
+// Symfony with sessions in Redis. Each request locks its session, unless the query has `unlocked`.
+// /me shares that lock.
 
-use Symfony\Component\HttpFoundation\Session\Session;
-use Symfony\Component\HttpFoundation\Session\Storage\Handler\SessionHandlerFactory;
-use Symfony\Component\HttpFoundation\Session\Storage\NativeSessionStorage;
+use Symfony\Bundle\FrameworkBundle\FrameworkBundle;
+use Symfony\Bundle\FrameworkBundle\Kernel\MicroKernelTrait;
+use Symfony\Component\DependencyInjection\Loader\Configurator\ContainerConfigurator;
+use Symfony\Component\HttpFoundation\Request;
+use Symfony\Component\HttpFoundation\Response;
+use Symfony\Component\HttpFoundation\Session\SessionInterface;
+use Symfony\Component\HttpKernel\Kernel;
 use Symfony\Component\Lock\LockFactory;
+use Symfony\Component\Lock\LockInterface;
 use Symfony\Component\Lock\Store\RedisStore;
+use Symfony\Component\Routing\Loader\Configurator\RoutingConfigurator;
+use Symfony\Component\Yaml\Yaml;
 
-require 'Symfony/Component/Cache/autoload.php';
-require 'Symfony/Component/HttpFoundation/autoload.php';
+require 'Symfony/Bundle/FrameworkBundle/autoload.php';
 require 'Symfony/Component/Lock/autoload.php';
+require 'Symfony/Component/Yaml/autoload.php';
 
-$redis = new Redis();
-$redis->connect(getenv('REDIS_HOST'), (int) getenv('REDIS_PORT'));
-$path = parse_url($_SERVER['REQUEST_URI'], PHP_URL_PATH);
+class Shop extends Kernel
+{
+    use MicroKernelTrait;
+
+    public function registerBundles(): iterable
+    {
+        return [new FrameworkBundle()];
+    }
+
+    public function getProjectDir(): string
+    {
+        return getcwd();
+    }
+
+    // The instances share a folder, and each has its own node.
+    public function getCacheDir(): string
+    {
+        return getcwd() . '/cache-' . getenv('HTTP_PORT');
+    }
+
+    protected function configureContainer(ContainerConfigurator $container): void
+    {
+        $container->extension('framework', [
+            'secret' => 'only for this test',
+            'session' => ['storage_factory_id' => 'session.storage.factory.native'],
+        ]);
+        $container->extension('framework', Yaml::parse(getenv('SETUP_4'))['framework']);
+    }
+
+    protected function configureRoutes(RoutingConfigurator $routes): void
+    {
+        $routes->add('page', '/{page}')->controller('kernel::page');
+    }
+
+    public function page(Request $request, string $page): Response
+    {
+        $session = $request->getSession();
+        switch ($page) {
+            case 'browse':
+                $session->set('cart', 'book');
+                return new Response('ok');
+            case 'login':
+                $session->start();
+                $session->migrate(true);
+                $session->set('user', $request->query->get('user'));
+                $session->set('visits', 0);
+                return me($session);
+            case 'me':
+                return me($session);
+            case 'slow':
+                $session->start();
+                fread(fsockopen('127.0.0.1', $request->query->getInt('gate')), 1);
+                // no break
+            case 'visit':
+                if ($session->has('user')) {
+                    $session->set('visits', $session->get('visits') + 1);
+                }
+                return me($session);
+            case 'logout':
+                $session->start();
+                $session->invalidate();
+                return new Response('ok');
+            default:
+                return new Response('', 404);
+        }
+    }
+}
+
+function me(SessionInterface $session): Response
+{
+    return new Response($session->has('user') ? "{$session->get('user')} {$session->get('visits')}" : 'nobody');
+}
 
 // The tests send one request of a visitor at a time, so the lock must be free.
-$lock = (new LockFactory(new RedisStore($redis)))->createLock('lock:' . ($_COOKIE['PHPSESSID'] ?? uniqid()));
-if (!($path === '/me' ? $lock->acquireRead() : $lock->acquire()) || !$lock->isAcquired()) {
-    throw new RuntimeException('the lock of the session is not free');
-}
-preg_match('/handler_id: "(.*)"/', getenv('SETUP_3'), $handler);
-$session = new Session(new NativeSessionStorage([], SessionHandlerFactory::createHandler($handler[1])));
-$session->start();
-
-function me(Session $session): string
+function lock(Request $request): LockInterface
 {
-    return $session->has('user') ? "{$session->get('user')} {$session->get('visits')}" : 'nobody';
+    $redis = new Redis();
+    $redis->connect(getenv('REDIS_HOST'), (int) getenv('REDIS_PORT'));
+    $name = 'lock:' . $request->cookies->get('PHPSESSID', uniqid());
+    $lock = (new LockFactory(new RedisStore($redis)))->createLock($name);
+    if (!($request->getPathInfo() === '/me' ? $lock->acquireRead() : $lock->acquire()) || !$lock->isAcquired()) {
+        throw new RuntimeException('the lock of the session is not free');
+    }
+    return $lock;
 }
 
-$answer = 'ok';
-switch ($path) {
-    case '/browse':
-        $session->set('cart', 'book');
-        break;
-    case '/login':
-        $session->migrate(true);
-        $session->set('user', $_GET['user']);
-        $session->set('visits', 0);
-        $answer = me($session);
-        break;
-    case '/me':
-        $answer = me($session);
-        break;
-    case '/visit':
-        if ($session->has('user')) {
-            $session->set('visits', $session->get('visits') + 1);
-        }
-        $answer = me($session);
-        break;
-    case '/logout':
-        $session->invalidate();
-        break;
-    default:
-        http_response_code(404);
-}
-$session->save();
-$lock->release();
-header('Content-Type: text/plain');
-echo $answer;
+eval(getenv('SETUP_5'));
+$request = Request::createFromGlobals();
+$lock = $request->query->has('unlocked') ? null : lock($request);
+$response = (new Shop('prod', false))->handle($request);
+$lock?->release();
+$response->send();

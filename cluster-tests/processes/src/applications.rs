@@ -29,6 +29,7 @@ pub enum Application {
     DjangoRedis,
     Fastapi,
     Php,
+    PhpStrict,
     PhpLocks,
     Laravel,
     Symfony,
@@ -71,13 +72,17 @@ impl Application {
         Ok(blocks.filter_map(|block| Some(block.split_once('\n')?.1)).collect())
     }
 
-    /// The value for `resp.final` that its section in the manual gives.
-    pub(crate) fn documented_final_pattern(self) -> Result<&'static str> {
+    /// The value that its section in the manual gives for a setting of the nodes.
+    pub(crate) fn documented_setting(self, key: &str) -> Result<Option<&'static str>> {
         let section = self.documentation()?;
-        let (_, rest) =
-            section.split_once("`resp.final = \"").context("the manual sets no resp.final")?;
-        let (pattern, _) = rest.split_once('"').context("the pattern has no closing quote")?;
-        Ok(pattern)
+        let Some((_, rest)) = section.split_once(&format!("`{key} = \"")) else { return Ok(None) };
+        let (value, _) = rest.split_once('"').context("the value has no closing quote")?;
+        Ok(Some(value))
+    }
+
+    /// PHP's own server takes one request at a time.
+    pub(crate) const fn is_php(self) -> bool {
+        matches!(self, Self::Php | Self::PhpStrict | Self::PhpLocks | Self::Laravel | Self::Symfony)
     }
 
     /// Its section in the manual, which is empty for the Rust applications.
@@ -87,7 +92,7 @@ impl Application {
             Self::Flask => "Flask",
             Self::Django | Self::DjangoRedis => "Django",
             Self::Fastapi => "FastAPI",
-            Self::Php | Self::PhpLocks | Self::Laravel | Self::Symfony => "PHP",
+            Self::Php | Self::PhpStrict | Self::PhpLocks | Self::Laravel | Self::Symfony => "PHP",
             Self::Rails => "Rails",
             Self::Express => "Express",
             Self::TowerSessions | Self::ActixSession => return Ok(""),
@@ -115,8 +120,13 @@ impl Application {
             Self::Django => django("django.core.cache.backends.redis.RedisCache"),
             Self::DjangoRedis => django("django_redis.cache.RedisCache"),
             Self::Fastapi => with(&python, &[&file("fastapi_app.py")]),
-            Self::Php => php("php_app.php", "redis.session.locking_enabled=0"),
-            Self::PhpLocks => php("php_app.php", "redis.session.locking_enabled=1"),
+            Self::Php => php("php_app.php", "session.use_strict_mode=0"),
+            Self::PhpStrict => php("php_app.php", "session.use_strict_mode=1"),
+            Self::PhpLocks => {
+                let mut command = php("php_app.php", "session.use_strict_mode=0");
+                command.env("LOCKS", "1");
+                command
+            }
             Self::Laravel => php("laravel_app.php", "error_log=/dev/stderr"),
             Self::Symfony => php("symfony_app.php", "error_log=/dev/stderr"),
             Self::Rails => with("ruby".as_ref(), &[&file("rails_app.rb")]),

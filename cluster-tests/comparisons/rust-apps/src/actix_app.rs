@@ -6,7 +6,7 @@ use actix_web::cookie::Key;
 use actix_web::web::{Query, get};
 use actix_web::{App, HttpServer, Result};
 
-use crate::{ACCOUNT, Account, describe};
+use crate::{ACCOUNT, Account, Gate, describe};
 
 pub(crate) async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
     let store = RedisSessionStore::new(redis).await?;
@@ -18,6 +18,7 @@ pub(crate) async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
             .route("/login", get().to(login))
             .route("/me", get().to(me))
             .route("/visit", get().to(visit))
+            .route("/slow", get().to(slow))
             .route("/logout", get().to(logout))
             .wrap(sessions.cookie_secure(false).build())
     };
@@ -45,6 +46,11 @@ async fn visit(session: Session) -> Result<String> {
         session.insert(ACCOUNT, account)?;
     }
     me(session).await
+}
+
+async fn slow(session: Session, Query(gate): Query<Gate>) -> Result<String> {
+    gate.pass().await?;
+    visit(session).await
 }
 
 async fn logout(session: Session) -> &'static str {

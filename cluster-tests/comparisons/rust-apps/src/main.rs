@@ -7,6 +7,8 @@ use std::env::{args, var};
 
 use anyhow::{Result, bail};
 use serde::{Deserialize, Serialize};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
 
 /// The key of [`Account`] in a session.
 const ACCOUNT: &str = "account";
@@ -17,6 +19,20 @@ struct Account {
     user: String,
     #[serde(default)]
     visits: u64,
+}
+
+/// The query of `/slow`.
+#[derive(Deserialize)]
+struct Gate {
+    gate: u16,
+}
+
+impl Gate {
+    /// Waits until the test closes the connection to this port.
+    async fn pass(&self) -> std::io::Result<()> {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.gate)).await?;
+        stream.read(&mut [0]).await.map(drop)
+    }
 }
 
 fn describe(account: Option<Account>) -> String {

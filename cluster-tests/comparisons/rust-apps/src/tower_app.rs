@@ -1,6 +1,7 @@
 //! axum with tower-sessions and its Redis store.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Query;
@@ -8,20 +9,29 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use tower_sessions::{Session, SessionManagerLayer};
 use tower_sessions_redis_store::RedisStore;
-use tower_sessions_redis_store::fred::prelude::{ClientLike as _, Config, Pool};
+use tower_sessions_redis_store::fred::prelude::{
+    ClientLike as _, Config, PerformanceConfig, Pool, ReconnectPolicy,
+};
 
-use crate::{ACCOUNT, Account, describe};
+use crate::{ACCOUNT, Account, Gate, describe};
 
 type Answer = Result<String, (StatusCode, String)>;
 
 pub(crate) async fn serve(http: &str, redis: &str) -> anyhow::Result<()> {
-    let pool = Pool::new(Config::from_url(redis)?, None, None, None, 2)?;
+    // By default, fred never connects again, and its commands wait without a limit.
+    let reconnect = ReconnectPolicy::new_constant(0, 500);
+    let timeout = PerformanceConfig {
+        default_command_timeout: Duration::from_secs(50),
+        ..Default::default()
+    };
+    let pool = Pool::new(Config::from_url(redis)?, Some(timeout), None, Some(reconnect), 2)?;
     pool.init().await?;
     let app = Router::new()
         .route("/browse", get(browse))
         .route("/login", get(login))
         .route("/me", get(me))
         .route("/visit", get(visit))
+        .route("/slow", get(slow))
         .route("/logout", get(logout))
         .layer(SessionManagerLayer::new(RedisStore::new(pool)).with_secure(false));
     Ok(axum::serve(tokio::net::TcpListener::bind(http).await?, app).await?)
@@ -52,6 +62,13 @@ async fn visit(session: Session) -> Answer {
         session.insert(ACCOUNT, account).await.map_err(failed)?;
     }
     me(session).await
+}
+
+async fn slow(session: Session, Query(gate): Query<Gate>) -> Answer {
+    // The session is loaded at its first use.
+    me(session.clone()).await?;
+    gate.pass().await.map_err(failed)?;
+    visit(session).await
 }
 
 async fn logout(session: Session) -> Answer {

@@ -2,6 +2,7 @@
 //! sticky routing.
 
 mod limiters;
+mod outages;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener};
@@ -22,6 +23,8 @@ use crate::process;
 use crate::visitor::{Site, Visitor};
 use crate::wait::{IsOver, TIMEOUT, in_background, run_for, wait_for};
 
+pub(super) use outages::outages;
+
 const NODES: usize = 3;
 
 /// The node that is killed.
@@ -36,11 +39,13 @@ const THINK_TIME: Duration = Duration::from_millis(20);
 /// The longest wait of a request after a crash, unless it needs `SET NX` or `DEL`.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// Longer than phpredis waits for a lock by default, which is 2 s at most.
+const SLOW_REQUEST: Duration = Duration::from_secs(3);
+
 pub(super) fn applications(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let mut report = run.new_report();
-    let chosen = &run.settings.options.applications;
-    let all = Application::value_variants().iter();
-    for application in all.filter(|it| chosen.is_empty() || chosen.contains(it)) {
+    let chosen = chosen_applications(run);
+    for application in &chosen {
         let name = application.name();
         run.status.step(&name);
         match check_application(run, *application, &mut report) {
@@ -49,14 +54,20 @@ pub(super) fn applications(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         }
     }
     run.status.step("redis-cli");
-    let (mut cluster, ports) = prepare(run)?;
+    let (mut cluster, ports) = prepare(run, Setup::default())?;
     start_founders(&mut cluster, NODES)?;
     check_own_store(&ports)?;
-    if chosen.is_empty() || chosen.contains(&Application::Express) {
+    if chosen.contains(&Application::Express) {
         check_documented_client(ports[0])?;
     }
     limiters::check_all(run, &ports, &mut report)?;
     Ok(report)
+}
+
+fn chosen_applications(run: &ScenarioRun<'_>) -> Vec<Application> {
+    let chosen = &run.settings.options.applications;
+    let all = Application::value_variants().iter().copied();
+    all.filter(|it| chosen.is_empty() || chosen.contains(it)).collect()
 }
 
 /// The lines for node-redis in the manual connect, and survive the loss of their connection.
@@ -75,10 +86,10 @@ fn check_documented_client(port: SocketAddr) -> Result<()> {
 }
 
 /// Nodes with a log, and the addresses of their Redis ports.
-fn prepare(run: &ScenarioRun<'_>) -> Result<(Cluster, Vec<SocketAddr>)> {
+fn prepare(run: &ScenarioRun<'_>, setup: Setup<'_>) -> Result<(Cluster, Vec<SocketAddr>)> {
     // The harness reads `/status.json`.
-    let variables = &[("REPLICA__APP__CONTRACT", "true")];
-    let setup = Setup { variables, credentials: Credentials::Secret, ..Setup::default() };
+    let variables = &[&[("REPLICA__APP__CONTRACT", "true")], setup.variables].concat();
+    let setup = Setup { variables, credentials: Credentials::Secret, ..setup };
     let mut cluster = run.prepare(NODES, setup)?;
     let ports = free_tcp_ports(NODES)?;
     for (node, port) in ports.iter().enumerate() {
@@ -95,17 +106,23 @@ fn check_application(
     application: Application,
     report: &mut ScenarioReport,
 ) -> Result<String> {
-    let has_slow_route = matches!(
+    let needs_final = matches!(
         application,
         Application::Flask | Application::Fastapi | Application::Rails | Application::Express
     );
-    let (mut cluster, ports) = prepare(run)?;
+    let (mut cluster, ports) = prepare(run, Setup::default())?;
     start_founders(&mut cluster, NODES)?;
     let mut users = with_instances(application, &ports, |sites| {
         (0..NODES).try_for_each(|first| check_login_and_logout(sites, first))?;
-        if has_slow_route {
+        if needs_final {
             let after = log_out_during_slow_request(sites)?;
             ensure!(after == "ada 1", "as on Redis, the slow request must win, but: {after}");
+        }
+        if application == Application::PhpLocks {
+            check_logout_waits(sites)?;
+        }
+        if matches!(application, Application::Django | Application::DjangoRedis) {
+            check_django_store(sites)?;
         }
         (0..USERS)
             .map(|number| {
@@ -115,8 +132,10 @@ fn check_application(
     })?;
 
     ensure!(cluster.terminate(&cluster.running(), TIMEOUT)?.is_empty(), "a node did not stop");
-    for node in (0..NODES).filter(|_| has_slow_route) {
-        let pattern = application.documented_final_pattern()?;
+    for node in (0..NODES).filter(|_| needs_final) {
+        let pattern = application
+            .documented_setting("resp.final")?
+            .context("the manual sets no resp.final")?;
         cluster.set_variables(node, [("REPLICA__RESP__FINAL", pattern.to_owned())]);
     }
     start_founders(&mut cluster, NODES)?;
@@ -124,7 +143,7 @@ fn check_application(
         for (user, site) in users.iter_mut().zip(sites.iter().cycle()) {
             user.visit(*site).context("after a stop of all nodes")?;
         }
-        if has_slow_route {
+        if needs_final {
             let after = log_out_during_slow_request(sites)?;
             ensure!(after == "nobody", "a slow request has undone a logout: {after}");
         }
@@ -193,6 +212,37 @@ fn log_out_during_slow_request(sites: &[SocketAddr]) -> Result<String> {
     });
     slow.into_iter().chain([logout]).collect::<Result<()>>()?;
     Ok(Client::with_jar(jar).get_ok(sites[0], "/me")?.body)
+}
+
+/// With locks, a logout waits for a slow request, which therefore cannot undo it.
+fn check_logout_waits(sites: &[SocketAddr]) -> Result<()> {
+    let jar = Client::logged_in(sites[0], "ada")?.jar;
+    let gate = TcpListener::bind("127.0.0.1:0")?;
+    gate.set_nonblocking(true)?;
+    let path = format!("/slow?gate={}", gate.local_addr()?.port());
+    let request =
+        |site, path: &str, page| expect(&mut Client::with_jar(jar.clone()), site, path, page);
+    std::thread::scope(|scope| {
+        let slow = scope.spawn(|| request(sites[1], &path, "ada 1"));
+        let held = wait_for("the slow request has read the session", || gate.accept().ok())?;
+        let logout = scope.spawn(|| request(sites[2], "/logout", "ok"));
+        run_for(SLOW_REQUEST);
+        ensure!(!logout.is_finished(), "the logout has not waited for the slow request");
+        drop(held);
+        [slow, logout].into_iter().try_for_each(|thread| thread.join().expect("a thread panicked"))
+    })?;
+    request(sites[0], "/me", "nobody")
+}
+
+/// The store of the manual treats sessions as Django's own store does.
+fn check_django_store(sites: &[SocketAddr]) -> Result<()> {
+    let mut browser = Client::new();
+    expect(&mut browser, sites[0], "/old_login?user=ada", "ada 0")?;
+    expect(&mut browser, sites[1], "/visit", "ada 1")?;
+    expect(&mut browser, sites[1], "/outdate", "ok")?;
+    expect(&mut browser, sites[2], "/visit", "nobody")?;
+    ensure!(browser.jar.is_empty(), "the cookie of an unreadable session stays");
+    Ok(())
 }
 
 /// Users visit the surviving instances from before a crash until its repair. Returns the longest

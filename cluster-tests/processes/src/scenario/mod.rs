@@ -99,6 +99,8 @@ pub enum Scenario {
     Nginx,
     /// The same behind configs/haproxy.cfg
     Haproxy,
+    /// configs/sidecar/haproxy.cfg takes an instance out if its application or its node fails
+    HaproxySidecar,
     /// A real Kubernetes runs configs/kubernetes: rollouts, evictions, and a stop of all pods
     Kubernetes,
     /// A real Kubernetes runs the chart: an upgrade, a rollback, the loss of a machine, and an
@@ -111,6 +113,9 @@ pub enum Scenario {
     /// Applications in other languages keep their sessions in the Redis port, through a stop of all
     /// nodes and a crash
     Applications,
+    /// The same applications keep their users while their node refuses, dies, is down, starts
+    /// without a majority, and restarts
+    AppOutages,
     /// Flask and PHP switch from a Redis to the port under load, and back
     LeaveRedis,
     /// Benchmark: a million keys move from a Redis to the port, and back
@@ -133,11 +138,13 @@ impl Scenario {
             Self::MemoryRule,
             Self::Nginx,
             Self::Haproxy,
+            Self::HaproxySidecar,
             Self::Kubernetes,
             Self::Helm,
             Self::BadDeploys,
             Self::Dashboard,
             Self::Applications,
+            Self::AppOutages,
             Self::LeaveRedis,
             Self::MoveKeys,
             Self::Tomcat,
@@ -206,11 +213,13 @@ impl Scenario {
                 recipes::check_forwarding(&recipes::HAPROXY)?;
                 recipes::rolling_restarts(run, &recipes::HAPROXY)
             }
+            Self::HaproxySidecar => recipes::haproxy_with_sidecars(run),
             Self::Kubernetes => recipes::manifests(run),
             Self::BadDeploys => recipes::bad_deploys(run),
             Self::Helm => recipes::helm(run),
             Self::Dashboard => recipes::dashboard(run),
             Self::Applications => applications::applications(run),
+            Self::AppOutages => applications::outages(run),
             Self::LeaveRedis => leave_redis::leave_redis(run),
             Self::MoveKeys => leave_redis::move_keys(run),
             Self::Tomcat => tomcat::tomcat(run),
@@ -284,7 +293,7 @@ pub struct Options {
     /// Number of stops in `full-stop`
     #[arg(long, value_name = "N", default_value_t = 50)]
     full_stops: usize,
-    /// Run only this one in `applications`; can be given more than once
+    /// Run only this one in `applications` and `app-outages`; can be given more than once
     #[arg(long = "application", value_name = "NAME")]
     applications: Vec<crate::applications::Application>,
 }

@@ -7,6 +7,7 @@ mod event_stream;
 mod forwarding;
 mod kubernetes;
 mod routes;
+mod sidecars;
 
 use std::path::{Path, PathBuf};
 
@@ -18,6 +19,7 @@ pub(super) use dashboard::dashboard;
 pub(super) use event_stream::check_event_stream;
 pub(super) use forwarding::check_forwarding;
 pub(super) use kubernetes::{bad_deploys, helm, manifests};
+pub(super) use sidecars::haproxy_with_sidecars;
 
 use super::ScenarioRun;
 use crate::cluster::{Cluster, Credentials, Setup};
