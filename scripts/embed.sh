@@ -7,6 +7,7 @@
 # --long, cargo builds and installs them as printed, the library comes from the last commit with the
 # newest dependencies, and the containers of `cargo x compose up` run too; that removes any that you
 # have started. --long also builds and tests the site of docs/use/accounts.md; --accounts does only that.
+# --frameworks builds and tests only the sites of docs/use/frameworks.md, and that for Socket.IO.
 # shellcheck source=/dev/null
 set -euo pipefail
 
@@ -98,12 +99,13 @@ share_dependencies() {
     export CARGO_BUILD_BUILD_DIR=${programs%/debug}
 }
 
-# Prints each Rust block of the guides as a module with public items, such as `attributes_2`.
+# Prints each Rust block of the guides as a module with public items, such as `attributes_2`. The blocks
+# that rustdoc ignores need other frameworks.
 guide_modules() {
     awk '
         FILENAME ~ /accounts.md$/ { next }
         !on && /^#+ / { name = tolower($0); sub(/^#+ /, "", name); gsub(/[ -]/, "_", name); number = 0 }
-        /^```rust/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
+        /^```rust/ && !/ignore/ { on = 1; printf "mod %s_%d {\n", name, ++number; next }
         /^```/ && on { on = 0; print "}" }
         on && /^(async fn|fn|const|mod|struct) / { printf "pub " }
         on { print }
@@ -360,10 +362,19 @@ project_with_ring() {
 }
 
 source "$repo/scripts/accounts/steps.sh"
+source "$repo/scripts/frameworks/steps.sh"
 
-[[ $option =~ ^(|--long|--accounts)$ ]] || fail "usage: cargo x embed [--long | --accounts]"
+[[ $option =~ ^(|--long|--accounts|--frameworks)$ ]] ||
+    fail "usage: cargo x embed [--long | --accounts | --frameworks]"
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
+if [[ $option == --frameworks ]]; then
+    ports=$(free_ports)
+    sites_with_frameworks
+    echo "embed --frameworks: ok"
+    exit
+fi
+
 # The tests of the workspace build these too, so after them this does nothing.
 cargo build --quiet --workspace --bin replica-node --examples
 if [[ $option == --accounts ]]; then

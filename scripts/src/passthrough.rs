@@ -102,7 +102,7 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "embed",
-        "Runs the commands and programs of the README and the guide: [--long | --accounts]",
+        "Runs the code of the README and the guides: [--long | --accounts | --frameworks]",
         Program::Script("scripts/embed.sh"),
     ),
 ];
