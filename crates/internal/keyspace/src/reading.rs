@@ -56,6 +56,14 @@ impl FoundRecords {
             || ended > 0 && Entry::new(self.records.clone(), now).has_expired
     }
 
+    /// The latest time up to `now` at which no record has ended since this node `asked` for them. Such
+    /// a record may have been prolonged meanwhile, and a write would end it for all nodes.
+    // Rule silent-holder-loses-lease (Q3).
+    fn time_to_judge(&self, asked: Time, now: Time) -> Time {
+        let ends = self.records.iter().map(Record::end).filter(|end| asked < *end);
+        ends.min().map_or(now, |end| now.min(end.minus(1)))
+    }
+
     fn meets(&self, needs: Needs) -> bool {
         !self.may_lack || (needs == Needs::AnyRecord && !self.records.is_empty())
     }
@@ -82,6 +90,8 @@ impl<H: Host> Keyspace<H> {
 
     async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
         let namespace = record::namespace(database);
+        // A key that expires during the fetch may have been prolonged.
+        let now = self.now();
         let found = loop {
             self.require_majority(*record_ids_of_slot(slot).start())?;
             let local = self.read_local_slot(slot, |local| {
@@ -100,7 +110,6 @@ impl<H: Host> Keyspace<H> {
         for record in found.records {
             by_name.entry(record.name().to_vec()).or_default().push(record);
         }
-        let now = self.now();
         let with_kind = |(name, records)| Some((name, Entry::new(records, now).kind()?));
         Ok(by_name.into_iter().filter_map(with_kind).collect())
     }
@@ -169,7 +178,8 @@ impl<H: Host> Keyspace<H> {
         };
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.meets(needs);
-        let entry = Entry::new(found.records, self.now());
+        let time = found.time_to_judge(now, self.now());
+        let entry = Entry::new(found.records, time);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
     }
@@ -211,3 +221,6 @@ impl<H: Host> Keyspace<H> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -37,6 +37,8 @@ pub(crate) struct TestHost {
     pub(crate) is_next_fetch_stale: Arc<Mutex<bool>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
+    /// While a test holds it, the records that a fetch has read do not arrive.
+    pub(crate) fetched_pages: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl TestHost {
@@ -70,6 +72,7 @@ impl TestHost {
             fetches: Arc::default(),
             is_next_fetch_stale: Arc::default(),
             acknowledgements: Arc::default(),
+            fetched_pages: Arc::default(),
         }
     }
 
@@ -191,7 +194,7 @@ impl Host for TestHost {
             return std::future::pending().await;
         }
         assert!(!self.has_copies, "this node has all copies");
-        self.with_node(|node, now| {
+        let page = self.with_node(|node, now| {
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
             loop {
                 if let Event::RangeRead(_, page) = node.poll_event().unwrap() {
@@ -199,10 +202,14 @@ impl Host for TestHost {
                     if std::mem::take(&mut *self.is_next_fetch_stale.lock()) {
                         page.sessions.clear();
                     }
-                    return Ok(page);
+                    return page;
                 }
             }
-        })
+        });
+        if self.fetched_pages.try_lock().is_err() {
+            drop(self.fetched_pages.lock().await);
+        }
+        Ok(page)
     }
 
     async fn read_session(&self, _: SessionKey) -> OpenOutcome {
