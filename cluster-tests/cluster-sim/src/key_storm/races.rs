@@ -22,6 +22,12 @@ const PROVISIONAL_PASSED: Duration = Duration::from_secs(4);
 /// A member of this size fills a record.
 const LARGE_BYTES: usize = 17 << 10;
 
+/// From this round trip on, the reference lets a script that creates a key fail under load.
+const SCRIPTS_FAIL_FROM: Duration = Duration::from_millis(80);
+
+/// The errors of a script that is too late for its provisional expiry, or for its turn.
+const TOO_LATE: [&str; 2] = ["a node did not answer", "LOADING"];
+
 /// In a command, `@` stands for the key and `~` for [`LARGE_BYTES`] letters.
 struct Race {
     script: &'static [&'static str],
@@ -131,42 +137,59 @@ pub(super) fn run(cluster: &Cluster, round_trip: Duration) -> Result<()> {
         cluster.call(nodes[side], async move |app| {
             let mut clients = JoinSet::new();
             for key in keys {
-                clients.spawn(key.write(app.port(), side));
+                clients.spawn(key.write(app.port(), side, round_trip));
             }
-            clients.join_all().await.into_iter().collect::<Result<()>>()
+            clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()
         })?
     };
-    in_background(2, client, || ()).0.into_iter().collect::<Result<()>>()?;
+    let mut failed = Vec::new();
+    for side in in_background(2, client, || ()).0 {
+        failed.extend(side?.into_iter().flatten());
+    }
+    tracing::info!("{} of {} scripts have failed", failed.len(), keys.len());
+    ensure!(2 * failed.len() < keys.len(), "most scripts have failed");
     sleep(PROVISIONAL_PASSED);
     cluster.call(cluster.any_running(), async move |app| {
         let mut clients = JoinSet::new();
         for key in keys {
-            clients.spawn(key.check(app.port()));
+            clients.spawn(key.check(app.port(), failed.contains(&key.name)));
         }
         clients.join_all().await.into_iter().collect()
     })?
 }
 
 impl RacedKey {
-    /// Side 0 sends the script, and side 1 the plain commands.
-    async fn write(self, port: Port, side: usize) -> Result<()> {
+    /// Side 0 sends the script, and side 1 the plain commands. Returns the name of the key if its
+    /// script has failed, and may do so.
+    async fn write(self, port: Port, side: usize, round_trip: Duration) -> Result<Option<u64>> {
         tokio::time::sleep(self.starts[side]).await;
         if side == 0 {
-            self.send(&port, &self.eval()).await?;
+            if let Err(error) = self.send(&port, &self.eval()).await {
+                let is_late = TOO_LATE.iter().any(|text| error.to_string().contains(text));
+                let is_excused = is_late && round_trip >= SCRIPTS_FAIL_FROM;
+                return if is_excused { Ok(Some(self.name)) } else { Err(error) };
+            }
         } else {
             for command in self.race.plain {
                 self.send(&port, command).await?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 
-    async fn check(self, port: Port) -> Result<()> {
+    /// The key of a script that `has_failed` may have expired, with what the plain commands have added.
+    async fn check(self, port: Port, has_failed: bool) -> Result<()> {
         let Race { plain, count, expected, .. } = *self.race;
         let race = format!("{} beside {plain:?}", self.eval());
         let found = self.send(&port, count).await?;
-        ensure!(found == expected, "after {race}, {count} is {found} instead of {expected}");
+        ensure!(
+            found == expected || has_failed,
+            "after {race}, {count} is {found} instead of {expected}"
+        );
         let ttl: i64 = self.send(&port, "TTL @").await?.parse()?;
+        if has_failed && ttl == -2 {
+            return Ok(());
+        }
         // `EXPIRE` may run before the key exists, or miss a record that is created at that moment.
         ensure!(ttl == -1 || (self.sets_expiry && ttl > 800), "after {race}, TTL is {ttl}");
         Ok(())
