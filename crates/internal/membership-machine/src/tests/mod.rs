@@ -3,6 +3,7 @@
 mod false_snapshots;
 mod founding;
 mod idle;
+mod majorities;
 mod missing;
 pub(crate) mod node;
 

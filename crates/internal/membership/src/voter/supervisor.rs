@@ -19,6 +19,7 @@ use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::voter::access::DenialLog;
 use crate::voter::machine::StateMachine;
+use crate::voter::member_changes::MemberChanges;
 use crate::voter::network::VoterClients;
 use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
 
@@ -64,6 +65,7 @@ pub(crate) struct VoterShared {
     announced: Mutex<Option<AnnouncedVoters>>,
     /// Recently denied requests.
     pub(crate) denials: Mutex<DenialLog>,
+    pub(super) member_changes: MemberChanges,
 }
 
 impl VoterShared {
@@ -98,6 +100,7 @@ impl VoterShared {
             decision: Mutex::default(),
             announced: Mutex::new(None),
             denials: Mutex::default(),
+            member_changes: MemberChanges::default(),
         })
     }
 
