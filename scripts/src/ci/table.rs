@@ -96,6 +96,10 @@ pub(super) const JOBS: &[Job] = &[
         ("key-storms-long", "cargo x cluster-sim keys-storm --seeds 300"),
         ("misconfigurations", "cargo x cluster-sim misconfigurations --seeds 300"),
         ("deployments", "cargo x cluster-sim deployments --seeds 300"),
+        // The scenarios that draw their events, on seeds that no earlier run has had.
+        ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \
+            cargo x cluster-sim --from \"$first\" --seeds 100 storm keys-storm misconfigurations \
+            deployments majority-changes majority-returns minority-refuses voter-storm bootstrap"),
         ("flood", "cargo test --release -p protocol-sim --test simulator five_million -- --ignored"),
         ("explore-long", "cargo x explore"),
         ("mutants-long", "cargo x mutants"),
