@@ -331,6 +331,11 @@ fn release_f057c484(sign_in: replica::SignIn, session: &replica::Session) {
     let (): () = session.change_stamp("text");
 }
 
+fn release_244c1b34() {
+    fields!(replica::config::ClusterSection: withdraw_when_split; ..);
+    methods!(replica::Replica: is_minority);
+}
+
 /// The documentation hides these, but they were released.
 async fn keyspace(keys: &replica::keyspace::Keyspace, key: replica::keyspace::Key<'_>) {
     methods!(replica::keyspace::Keyspace: add_decimal add_integer add_members append count_own_keys
