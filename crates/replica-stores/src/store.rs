@@ -478,6 +478,11 @@ impl ReplicaStore {
             user: session.user(),
             names: changes::name_hashes(&session),
         });
+        // The libraries change an id by deleting it first. A node that has withdrawn would carry that
+        // out, and then refuse the new session.
+        if session.exists() && self.replica.is_minority(&id) {
+            return Err(CommitError::Unavailable.into());
+        }
         session.sign_out();
         session.save().await?;
         self.take_deleted(key);

@@ -235,6 +235,7 @@ impl Replica {
                 _ = asked.wait_for(|asked| *asked) => {}
             }
             shared.is_draining.store(true, Ordering::Relaxed);
+            shared.driver.note_stop();
             if !shared.driver.has_joined() {
                 // It was never healthy, so balancers have nothing to notice. Requests that wait for
                 // its membership would only delay the stop.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use membership_machine::RECOVER_AFTER_MS;
 use processes::client::Client;
-use processes::cluster::{Cluster, Nodes as _, Setup, node_name, voters};
+use processes::cluster::{Cluster, Nodes as _, Setup, members, node_name, voters};
 use processes::wait::{IsOver, in_background, run_for, wait_until};
 
 use super::program;
@@ -180,6 +180,57 @@ fn a_minority_that_refuses_writes_waits_for_the_operator() {
     cluster.wait_until_serving(1).unwrap();
     cluster.wait_for_full_copies().unwrap();
     wait_until("n1 accepts writes", || log_in() == 200).unwrap();
+}
+
+/// Cuts n3 off until it has withdrawn for two minutes. Then the other two nodes die.
+fn withdrawn_survivor() -> Cluster {
+    let setup = Setup { proxy_seed: Some(1), ..Setup::default() };
+    let mut cluster = Cluster::prepare(&program(), 3, setup).unwrap();
+    cluster.start_nodes(0..3).unwrap();
+    cluster.wait_for_full_copies().unwrap();
+    cluster.cut_off(2).unwrap();
+    let is_alone = || members(&cluster.status(2).unwrap()).len() == 1;
+    wait_until("n3 goes on as a cluster of its own", is_alone).unwrap();
+    wait_until("n3 withdraws", || {
+        if let Ok(mut visitor) = Client::logged_in(cluster.http(0), "ada") {
+            visitor.get(cluster.http(2), "/count").unwrap();
+        }
+        health(&cluster, 2).contains("withdrawn")
+    })
+    .unwrap();
+    cluster.kill_together(&[0, 1]).unwrap();
+    cluster
+}
+
+fn health(cluster: &Cluster, node: usize) -> String {
+    Client::new().get(cluster.http(node), "/health").unwrap().body
+}
+
+/// The time limit of this wait is far shorter than a withdrawal.
+fn wait_until_ready(cluster: &Cluster, node: usize) {
+    wait_until("the withdrawal ends", || health(cluster, node).starts_with("ok")).unwrap();
+    Client::logged_in(cluster.http(node), "bob").unwrap();
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[test]
+fn a_withdrawn_node_names_the_missing_nodes_and_returns_once_they_are_removed() {
+    let cluster = withdrawn_survivor();
+    for report in [health(&cluster, 2), cluster.operate(2, &["status"]).unwrap()] {
+        assert!(report.contains("n1 at 127.") && report.contains("n2 at 127."), "{report}");
+    }
+    cluster.operate(2, &["members", "remove", "n1"]).unwrap();
+    wait_until("only n2 is missing", || !health(&cluster, 2).contains("n1 at")).unwrap();
+    assert!(health(&cluster, 2).contains("withdrawn"));
+    cluster.operate(2, &["members", "remove", "n2"]).unwrap();
+    wait_until_ready(&cluster, 2);
+}
+
+#[test]
+fn a_withdrawn_node_returns_at_a_recovery() {
+    let cluster = withdrawn_survivor();
+    cluster.operate(2, &["members", "recover", "--yes"]).unwrap();
+    wait_until_ready(&cluster, 2);
 }
 
 fn wait_until_unreachable(cluster: &Cluster, observer: usize, nodes: &[usize]) {

@@ -96,4 +96,4 @@ pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
 pub use unavailable::UnavailableReason;
 pub use violation::Violation;
-pub use withdrawal::{Reach, Withdrawal};
+pub use withdrawal::{Reach, TICK_GAP_MS_MAX, Withdrawal};

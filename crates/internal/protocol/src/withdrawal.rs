@@ -14,6 +14,7 @@
 //! ```
 //!
 //! A majority ends each of these states at once. A node on probation is ready, but signs nobody out.
+//! A first withdrawal for a single node lasts only for `SHORT_WITHDRAWN_MS`.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -39,6 +40,27 @@ const NOTICE_MS: u64 = 20_000;
 /// node outside of the balancer, so this is also the outage if the higher side dies.
 const WITHDRAWN_MS: u64 = 120_000;
 
+/// The same for a first withdrawal whose proofs all name a side of one node, in milliseconds. A
+/// failing machine often loses its network first, and dies soon afterwards. A larger side rarely dies
+/// as a whole, and each return into a split fails some requests.
+const SHORT_WITHDRAWN_MS: u64 = 15_000;
+
+/// A process without a tick for this many milliseconds has paused, and its peers may have gone on
+/// as a side without it.
+pub const TICK_GAP_MS_MAX: u64 = SUSPECT_MS;
+
+/// For this many milliseconds after such a pause, a process may not know whom it reaches.
+const JUST_RESUMED_MS: u64 = 5_000;
+
+/// The side in the tokens that must prove nothing. Every side outranks it, also in release 0.3.6.
+const EMPTY_SIDE: Side = Side {
+    standing: SideStanding::Behind,
+    nodes: 0,
+    is_established: false,
+    oldest: Incarnation(0),
+    is_lasting: false,
+};
+
 /// After its return or its founding, a minority waits for a proof before it signs anybody out: for
 /// this many milliseconds from its first visitor.
 const PROBATION_MS: u64 = 30_000;
@@ -62,6 +84,7 @@ const PROOFS_MIN: usize = 2;
 const LOAD_FACTOR_MAX: usize = 3;
 
 const _: () = assert!(NOTICE_MS > 8 * SUSPECT_MS + SETTLE_MS + 2 * SKEW_MS_MAX);
+const _: () = assert!(JUST_RESUMED_MS > HEARTBEAT_MS + SUSPECT_MS + SETTLE_MS);
 const _: () = assert!(NOTICE_MS > PROOF_AGE_MS_MAX + 2 * SKEW_MS_MAX);
 
 /// What a member reaches.
@@ -79,6 +102,12 @@ impl Reach {
     }
 }
 
+#[derive(Debug)]
+struct UnsettledReach {
+    reach: Reach,
+    since: Time,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Visitor {
     session: SessionKey,
@@ -91,32 +120,27 @@ struct Visitor {
 /// Whether this process has withdrawn. It runs once per process, beside the shards.
 #[derive(Debug, Default)]
 pub struct Withdrawal {
-    /// The side of this node; empty until it is a member.
-    reach: Reach,
-    /// Another reach that has not settled yet, and since when this node has it.
-    unsettled: Option<(Reach, Time)>,
-    /// No earlier write is a proof.
-    proofs_after: Time,
-    /// [`NOTICE_MS`] after this side last got weaker.
-    noticed: Time,
-    /// The highest side in the tokens that this node has signed before it got weaker. Until
-    /// `noticed`, other sides may withdraw for that one.
-    former_side: Option<Side>,
+    settled_reach: Reach,
+    unsettled_reach: Option<UnsettledReach>,
+    ignores_writes_until: Time,
+    others_notice_loss_by: Time,
+    highest_side_before_loss: Option<Side>,
     has_had_majority: bool,
-    /// True from a withdrawal until this side is a majority.
-    has_withdrawn: bool,
+    has_withdrawn_since_majority: bool,
     is_withdrawn: bool,
-    /// [`WITHDRAWN_MS`] after the newest proof.
-    proven_until: Time,
+    returns_at: Time,
+    last_return: Option<Time>,
+    expects_higher_side_until: Time,
     probation_until: Time,
-    /// Until then this node acts as if it missed nobody.
-    disabled_until: Time,
-    /// The latest visitor comes last.
-    visitors: VecDeque<Visitor>,
+    peer_dissents_until: Time,
+    is_stopping: bool,
+    last_tick: Option<Time>,
+    has_just_resumed_until: Time,
+    latest_visitors: VecDeque<Visitor>,
 }
 
 impl Withdrawal {
-    /// True if this node must refuse writes, and must not be ready.
+    /// True if this node must not be ready, and must refuse all writes but plain ends.
     #[must_use]
     pub const fn is_withdrawn(&self) -> bool {
         self.is_withdrawn
@@ -126,19 +150,36 @@ impl Withdrawal {
     /// may be about to show.
     #[must_use]
     pub fn may_lack_sessions(&self, now: Time) -> bool {
-        now < self.proven_until.max(self.probation_until)
+        now < self.expects_higher_side_until.max(self.probation_until)
     }
 
-    /// What the tokens of this node say. `None` stands for a side that never withdraws: it misses
-    /// nobody, or is a majority that the other sides have had time to notice.
+    /// What the tokens of this node say: usually its [`side`](Self::side). But no node may withdraw
+    /// for a node that is about to end, or that does not know yet whom it reaches.
+    // Rule sides-have-one-order (G12).
+    #[must_use]
+    pub fn side_for_tokens(&self, now: Time) -> Option<Side> {
+        if now < self.peer_dissents_until {
+            return None;
+        }
+        // Requests may run before the first tick after a pause.
+        let has_just_resumed = self.has_missed_ticks(now) || now < self.has_just_resumed_until;
+        let misses_nodes = self.settled_reach.processes.len() < self.settled_reach.expected;
+        if has_just_resumed || (self.is_stopping && misses_nodes) {
+            return Some(EMPTY_SIDE);
+        }
+        self.side(now)
+    }
+
+    /// The side of this node. `None` stands for a side that never withdraws: it misses nobody, or is
+    /// a majority that the other sides have had time to notice.
     #[must_use]
     pub fn side(&self, now: Time) -> Option<Side> {
-        let nodes = self.reach.processes.len();
-        let is_lasting = now >= self.noticed;
-        let standing = if !self.reach.is_majority() {
-            let is_behind = self.has_withdrawn || !self.has_had_majority;
+        let nodes = self.settled_reach.processes.len();
+        let is_lasting = now >= self.others_notice_loss_by;
+        let standing = if !self.settled_reach.is_majority() {
+            let is_behind = self.has_withdrawn_since_majority || !self.has_had_majority;
             if is_behind { SideStanding::Behind } else { SideStanding::Minority }
-        } else if nodes < self.reach.expected && !is_lasting {
+        } else if nodes < self.settled_reach.expected && !is_lasting {
             SideStanding::Majority
         } else {
             return None;
@@ -147,7 +188,7 @@ impl Withdrawal {
             standing,
             nodes: nodes.try_into().unwrap_or(u16::MAX),
             is_established: self.has_had_majority,
-            oldest: *self.reach.processes.first()?,
+            oldest: *self.settled_reach.processes.first()?,
             is_lasting,
         })
     }
@@ -155,21 +196,38 @@ impl Withdrawal {
     /// A peer does not take part: it has the rule turned off, or its release cannot read a side.
     /// That peer may be cut off next, and then needs its tokens for as long as it awaits sessions.
     pub const fn handle_dissent(&mut self, now: Time) {
-        self.disabled_until = now.plus(RETURN_WITHIN_MS);
+        self.peer_dissents_until = now.plus(RETURN_WITHIN_MS);
+    }
+
+    /// This process has begun to drain.
+    pub const fn handle_stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// An operator says that the other sides are gone. The node returns on probation, in case the
+    /// operator is wrong.
+    // Rule withdraw-on-proof (G13).
+    pub fn handle_others_gone(&mut self, now: Time) {
+        if self.is_withdrawn {
+            self.expects_higher_side_until = now;
+            self.return_on_probation(now);
+        }
     }
 
     /// Call it when this process joins, and at each tick while it is a member.
     // Rule withdraw-on-proof (G13).
     pub fn handle_tick(&mut self, reach: Reach, now: Time) {
-        if self.is_withdrawn && now >= self.proven_until {
-            self.is_withdrawn = false;
-            self.probation_until = now.plus(PROBATION_MS_MAX);
-            self.visitors.clear();
+        if self.has_missed_ticks(now) {
+            self.has_just_resumed_until = now.plus(JUST_RESUMED_MS);
+        }
+        self.last_tick = Some(now);
+        if self.is_withdrawn && now >= self.returns_at {
+            self.return_on_probation(now);
         }
         self.follow(reach, now);
-        if self.unsettled.is_none() && self.has_enough_proof(now) {
+        if self.unsettled_reach.is_none() && self.has_enough_proof(now) {
             self.is_withdrawn = true;
-            self.has_withdrawn = true;
+            self.has_withdrawn_since_majority = true;
         }
     }
 
@@ -190,118 +248,161 @@ impl Withdrawal {
             return;
         }
         let mut visitor = Visitor { session, is_foreign: false, proof: None };
-        if !self.reach.processes.contains(&last_write.incarnation.process()) {
+        if !self.settled_reach.processes.contains(&last_write.incarnation.process()) {
             let written = last_write.hlc.time();
             if written > now.plus(2 * SKEW_MS_MAX) {
                 // One of the clocks is wrong. The last writes of a crashed node would soon look new.
-                self.proofs_after = self.proofs_after.max(written.plus(WITHDRAWN_MS));
+                self.ignores_writes_until =
+                    self.ignores_writes_until.max(written.plus(WITHDRAWN_MS));
             }
             // The split has begun before this node suspected its peers.
-            let split = self.proofs_after.minus(SUSPECT_MS + SETTLE_MS);
+            let split = self.ignores_writes_until.minus(SUSPECT_MS + SETTLE_MS);
             visitor.is_foreign = written > split || !self.has_had_majority;
             if self.is_proof(own, signer, written) {
                 visitor.proof = Some(written);
-                self.proven_until = self.proven_until.max(written.plus(WITHDRAWN_MS));
+                self.expects_higher_side_until =
+                    self.expects_higher_side_until.max(written.plus(WITHDRAWN_MS));
+                self.returns_at = self.returns_at.max(written.plus(self.withdrawn_ms(signer)));
             }
         }
-        self.visitors.retain(|earlier| earlier.session != session);
-        if self.visitors.len() == VISITORS_MAX {
-            self.visitors.pop_front();
+        self.latest_visitors.retain(|earlier| earlier.session != session);
+        if self.latest_visitors.len() == VISITORS_MAX {
+            self.latest_visitors.pop_front();
         }
-        self.visitors.push_back(visitor);
+        self.latest_visitors.push_back(visitor);
     }
 
     /// True if this write of an unreachable process shows a higher side that serves without this one.
     // Rule sides-have-one-order (G12).
     fn is_proof(&self, own: Side, signer: Option<Side>, written: Time) -> bool {
-        if written <= self.proofs_after {
+        // A write from before this side formed may be the last one of a node that has crashed.
+        if written <= self.ignores_writes_until {
             return false;
         }
-        let has_noticed = written > self.noticed;
+        // At the time of this write, the writer must have known that it cannot reach this side.
+        let has_noticed = written > self.others_notice_loss_by;
         let Some(other) = signer else {
-            // The other half may be a new cluster whose seeds list only itself.
-            let is_half = 2 * self.reach.processes.len() == self.reach.expected;
+            // A token without a side comes from a majority, or from a node that has not noticed the
+            // split yet. But no majority can exist beside half of the nodes: there the writer may be
+            // a new cluster whose seeds list only itself. So a half gives way only if it lacks logins.
+            let is_half = 2 * self.settled_reach.processes.len() == self.settled_reach.expected;
             return has_noticed && (!is_half || own.standing == SideStanding::Behind);
         };
-        let nodes = usize::from(other.nodes);
-        if !other.outranks(&own) || LOAD_FACTOR_MAX * nodes < self.reach.expected {
+        // Only the lower of two sides withdraws, so that one of them always serves.
+        if !other.outranks(&own) {
             return false;
         }
-        let may_count_this_side = nodes + self.reach.processes.len() > self.reach.expected;
-        let may_withdraw_too =
-            other.is_lasting || self.former_side.is_some_and(|former| !other.outranks(&former));
+        // A very small side could not carry the visitors of all nodes.
+        let nodes = usize::from(other.nodes);
+        if LOAD_FACTOR_MAX * nodes < self.settled_reach.expected {
+            return false;
+        }
+        // If both sides together have more nodes than exist, the other side still counts some nodes
+        // of this one. It may be the lower side once it has noticed their loss.
+        let may_count_this_side =
+            nodes + self.settled_reach.processes.len() > self.settled_reach.expected;
+        // Visitors still carry the tokens that this node signed before it lost members. The other
+        // side may withdraw for those: if they name a higher side, or if it accepts plain tokens.
+        let may_withdraw_too = other.is_lasting
+            || self.highest_side_before_loss.is_some_and(|former| !other.outranks(&former));
+        // Both doubts end once the other side has had time to notice the split.
         has_noticed || !(may_count_this_side || may_withdraw_too)
+    }
+
+    /// How long a proof that `signer` has signed keeps this node withdrawn.
+    const fn withdrawn_ms(&self, signer: Option<Side>) -> u64 {
+        match signer {
+            Some(other) if other.nodes == 1 && self.last_return.is_none() => SHORT_WITHDRAWN_MS,
+            Some(_) | None => WITHDRAWN_MS,
+        }
+    }
+
+    fn return_on_probation(&mut self, now: Time) {
+        self.is_withdrawn = false;
+        self.last_return = Some(now);
+        self.probation_until = now.plus(PROBATION_MS_MAX);
+        self.latest_visitors.clear();
+    }
+
+    fn has_missed_ticks(&self, now: Time) -> bool {
+        self.last_tick.is_some_and(|tick| now.since(tick) > TICK_GAP_MS_MAX)
     }
 
     fn has_enough_proof(&self, now: Time) -> bool {
         let mut foreign = 0;
         let mut proofs = 0;
-        for visitor in &self.visitors {
+        for visitor in &self.latest_visitors {
             foreign += usize::from(visitor.is_foreign);
-            if let Some(written) = visitor.proof {
+            // The higher side may have died while this node was out of the balancer.
+            if let Some(written) = visitor.proof
+                && self.last_return.is_none_or(|returned| written >= returned)
+            {
                 proofs += usize::from(now.since(written) <= PROOF_AGE_MS_MAX);
             }
         }
-        proofs >= PROOFS_MIN && 100 * foreign >= FOREIGN_PERCENT_MIN * self.visitors.len()
+        proofs >= PROOFS_MIN && 100 * foreign >= FOREIGN_PERCENT_MIN * self.latest_visitors.len()
     }
 
     /// Takes the first reach and a growing majority at once, and any other once it has settled.
     fn follow(&mut self, mut reach: Reach, now: Time) {
-        let has_shrunk = reach.processes.len() < self.reach.processes.len();
-        let has_grown = reach.processes.len() > self.reach.processes.len();
-        if now < self.disabled_until {
+        let has_shrunk = reach.processes.len() < self.settled_reach.processes.len();
+        let has_grown = reach.processes.len() > self.settled_reach.processes.len();
+        if now < self.peer_dissents_until {
             reach.expected = reach.processes.len();
-        } else if self.has_withdrawn && self.may_lack_sessions(now) && !has_grown {
+        } else if self.has_withdrawn_since_majority && self.may_lack_sessions(now) && !has_grown {
             // The seeds may have dropped the nodes that a proof has shown to serve.
-            reach.expected = reach.expected.max(self.reach.expected);
+            reach.expected = reach.expected.max(self.settled_reach.expected);
         }
-        let unsettled = self.unsettled.take();
-        if reach == self.reach {
+        let unsettled = self.unsettled_reach.take();
+        if reach == self.settled_reach {
             return;
         }
         let since = match unsettled {
-            Some((earlier, since)) if earlier == reach => since,
+            Some(earlier) if earlier.reach == reach => earlier.since,
             Some(_) | None => now,
         };
-        let is_first = self.reach.processes.is_empty();
+        let is_first = self.settled_reach.processes.is_empty();
         if is_first {
             self.probation_until = now.plus(PROBATION_MS_MAX);
         }
         if is_first || reach.is_majority() && !has_shrunk || now.since(since) >= SETTLE_MS {
             self.adopt(reach, now);
         } else {
-            self.unsettled = Some((reach, since));
+            self.unsettled_reach = Some(UnsettledReach { reach, since });
         }
     }
 
     /// Changes the side. Earlier proofs were measured against the old one, so none of them counts.
     fn adopt(&mut self, reach: Reach, now: Time) {
-        if now >= self.noticed {
-            self.former_side = None;
+        if now >= self.others_notice_loss_by {
+            self.highest_side_before_loss = None;
         }
-        let has_lost_majority = self.reach.is_majority() && !reach.is_majority();
-        if has_lost_majority || !reach.processes.is_superset(&self.reach.processes) {
+        let has_lost_majority = self.settled_reach.is_majority() && !reach.is_majority();
+        if has_lost_majority || !reach.processes.is_superset(&self.settled_reach.processes) {
             if let Some(side) = self.side(now)
-                && self.former_side.is_none_or(|former| side.outranks(&former))
+                && self.highest_side_before_loss.is_none_or(|former| side.outranks(&former))
             {
-                self.former_side = Some(side);
+                self.highest_side_before_loss = Some(side);
             }
-            self.noticed = now.plus(NOTICE_MS);
+            self.others_notice_loss_by = now.plus(NOTICE_MS);
         }
-        if reach.processes.len() > self.reach.processes.len() {
+        if reach.processes.len() > self.settled_reach.processes.len() {
             // The sides may have met, although too many nodes are dead for a majority.
-            self.proven_until = now;
+            self.expects_higher_side_until = now;
+            self.returns_at = now;
         }
         if reach.is_majority() {
             self.has_had_majority = true;
-            self.has_withdrawn = false;
+            self.has_withdrawn_since_majority = false;
             self.is_withdrawn = false;
-            self.proven_until = Time::default();
+            self.returns_at = Time::default();
+            self.last_return = None;
+            self.expects_higher_side_until = Time::default();
             self.probation_until = Time::default();
         }
-        self.reach = reach;
-        self.proofs_after = now;
-        self.visitors.clear();
+        self.settled_reach = reach;
+        self.ignores_writes_until = now;
+        self.latest_visitors.clear();
     }
 }
 

@@ -1,4 +1,4 @@
-//! A node that refuses writes, because it reaches no majority.
+//! A node that refuses writes, because it reaches no majority or has withdrawn.
 
 use std::path::Path;
 
@@ -10,14 +10,14 @@ use crate::scripted::{Jar, Setup};
 use crate::sites::{LOGIN, sites, store};
 
 /// One of two members. The second one needs the address of the first.
-async fn start(name: &str, first: &str) -> Replica {
+async fn start(name: &str, first: &str, without_majority: &str) -> Replica {
     let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
     let toml = format!(
         "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
          [cluster]
          secret = '{secret}'
          members = {{ n1 = '{first}', n2 = '127.0.0.1:2' }}
-         without_majority = 'refuse'"
+         without_majority = '{without_majority}'"
     );
     Box::pin(Replica::start(Config::from_toml(&toml, Path::new(".")).unwrap())).await.unwrap()
 }
@@ -35,8 +35,8 @@ async fn until(node: &Replica, holds: impl Fn(&str) -> bool) {
 // Tests rule unknown-is-not-absent (V16).
 #[tokio::test]
 async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
-    let node = start("n1", "127.0.0.1:1").await;
-    let other = start("n2", &node.local_addr().to_string()).await;
+    let node = start("n1", "127.0.0.1:1", "refuse").await;
+    let other = start("n2", &node.local_addr().to_string(), "refuse").await;
     until(&other, |health| health == "ok").await;
     until(&node, |health| health == "ok").await;
     let (here, elsewhere) = (store(&node), store(&Replica::local().await.unwrap()));
@@ -68,6 +68,53 @@ async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
                 let answer = jar.request(&site, "POST", path).await;
                 assert_eq!((answer.status, answer.set_cookies), (500, Vec::new()), "{path}");
             }
+        }
+    }
+}
+
+/// Visitors of `higher` come to `lower`, which is then withdrawn for 15 s at least.
+async fn withdraw(lower: &Replica, higher: &Replica) {
+    let visit = async {
+        loop {
+            let session = higher.new_session();
+            session.sign_in("visitor").unwrap();
+            session.save().await.unwrap();
+            lower.open_for_login(session.id().unwrap(), session.token().as_deref()).await;
+            if lower.status().health.contains("withdrawn") {
+                return;
+            }
+        }
+    };
+    let is_in_time = timeout(Duration::MINUTE.unsigned_abs(), visit).await.is_ok();
+    assert!(is_in_time, "{:?}", lower.status());
+}
+
+// Tests rule withdraw-on-proof (G13).
+#[tokio::test]
+async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
+    // Neither node knows the address of the other.
+    let mut nodes = Vec::new();
+    for name in ["n1", "n2"] {
+        nodes.push(start(name, "127.0.0.1:1", "serve").await);
+    }
+    for node in &nodes {
+        until(node, |health| health.starts_with("ok")).await;
+    }
+    nodes.sort_by_key(|node| node.status().incarnation);
+    let (higher, lower) = (&nodes[0], &nodes[1]);
+    let here = store(lower);
+    let mut visitors = Vec::new();
+    for layer in [None, Some(&here)] {
+        for site in sites(&here, &Setup::new(layer)).await {
+            visitors.push((Jar::after(&site, LOGIN).await, site));
+        }
+    }
+    for (mut jar, site) in visitors {
+        withdraw(lower, higher).await;
+        for path in ["/get:user/renew", "/end"] {
+            let answer = jar.request(&site, "POST", path).await;
+            assert_eq!((answer.status, answer.set_cookies), (500, Vec::new()), "{path}");
+            assert_eq!(jar.ok(&site, "/get:user").await, "ada", "{path}");
         }
     }
 }

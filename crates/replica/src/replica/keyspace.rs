@@ -13,7 +13,7 @@ use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
 use session::{Incarnation, SessionKey, Time};
 use tokio::sync::broadcast::Receiver;
 
-use crate::cluster::driver::Creation;
+use crate::cluster::driver::{Creation, IfWithdrawn};
 use crate::replica::Replica;
 
 /// The keys of a node.
@@ -186,7 +186,7 @@ impl Host for Replica {
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> impl Future<Output = CommitOutcome> {
-        self.shared.driver.commit_within(commit, timeout)
+        self.shared.driver.commit_within(commit, timeout, IfWithdrawn::Refuse)
     }
 
     fn commit_detached(&self, commit: Commit) {

@@ -100,6 +100,9 @@ impl Session {
             (own, own.map_or(Time(u64::MAX), |_| working.data.header.created.hlc.time()))
         };
         let repository = self.repository();
+        if own.is_some() {
+            repository.refuse_if_withdrawn()?;
+        }
         let mut report = repository.end_before(user, time).await?;
         // The clock of another node may have been ahead when they began.
         for session in repository.list(user.key()).await? {

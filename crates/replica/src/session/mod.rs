@@ -403,7 +403,9 @@ impl Session {
     #[must_use]
     pub fn token(&self) -> Option<String> {
         let working = self.working();
-        Some(self.repository().sign_with_side(working.found.key()?, &working.version_token()?))
+        let repository = self.repository();
+        let version_token = working.version_token()?;
+        Some(repository.sign_with_side(working.found.key()?, &version_token, repository.now()))
     }
 }
 

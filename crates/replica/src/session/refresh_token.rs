@@ -325,6 +325,7 @@ impl Repository {
                     return Err(RefreshError::Ended.into());
                 }
                 RefreshVerdict::Reused => {
+                    self.refuse_if_withdrawn()?;
                     tracing::warn!("a refresh token was used twice: its sessions end");
                     END_ORIGIN.scope(EndOrigin::TokenReuse, self.force_end(key)).await?;
                     return Err(RefreshError::Reused.into());

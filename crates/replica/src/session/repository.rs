@@ -71,8 +71,13 @@ impl Repository {
     }
 
     /// For the version token of a session. It tells other nodes of a split.
-    pub(crate) fn sign_with_side(&self, key: SessionKey, version_token: &VersionToken) -> String {
-        self.keys.read().sign_with_side(key, version_token, self.driver.side())
+    pub(crate) fn sign_with_side(
+        &self,
+        key: SessionKey,
+        version_token: &VersionToken,
+        now: Time,
+    ) -> String {
+        self.keys.read().sign_with_side(key, version_token, self.driver.side_for_tokens(now))
     }
 
     /// The version token in `text`, if this cluster has signed it for `key`.
@@ -155,6 +160,16 @@ impl Repository {
     }
 
     // --- commits ---
+
+    /// A withdrawn node lets ends pass. Call this before an end that belongs to a new id, which such
+    /// a node cannot give.
+    // Rule withdraw-on-proof (G13).
+    pub(super) fn refuse_if_withdrawn(&self) -> Result<(), Failure> {
+        if self.driver.is_withdrawn() {
+            return Err(Failure::unavailable(Some(UnavailableReason::Withdrawn)));
+        }
+        Ok(())
+    }
 
     pub(crate) async fn create(
         &self,

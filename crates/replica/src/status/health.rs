@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use protocol::UnavailableReason;
 
 use crate::cluster::clock::wrong_clock;
-use crate::cluster::driver::withdrawn_message;
 use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::replica::Replica;
 use crate::status::risks::{Risk, RiskKind, find_risks};
@@ -49,6 +48,7 @@ impl Health {
         cause: UnavailableReason,
         waits_for: Option<String>,
         lockout: Option<String>,
+        risks: &[Risk],
     ) -> Self {
         let with = |detail: Option<String>| detail.map(|detail| format!("{cause}: {detail}"));
         match cause {
@@ -63,7 +63,9 @@ impl Health {
                 reason: with(lockout).unwrap_or_else(|| format!("{cause} {MAJORITY_REMEDY}")),
             },
             UnavailableReason::Withdrawn => {
-                Self::Unhealthy { reason: with(lockout).unwrap_or_else(withdrawn_message) }
+                let risk = risks.iter().find(|risk| risk.kind == RiskKind::Withdrawn);
+                let message = risk.map_or_else(|| cause.to_string(), |risk| risk.message.clone());
+                Self::Unhealthy { reason: with(lockout).unwrap_or(message) }
             }
             UnavailableReason::Paused
             | UnavailableReason::CatchingUp { .. }
@@ -134,7 +136,7 @@ impl Replica {
         if let Some(cause) = driver.unavailable_reason() {
             let certificate = driver.endpoint.certificate_problem();
             let lockout = certificate.filter(|it| it.prevents_links()).map(|it| it.to_string());
-            return Health::unavailable(cause, self.shared.progress().waits_for, lockout);
+            return Health::unavailable(cause, self.shared.progress().waits_for, lockout, risks);
         }
         #[cfg(feature = "keyspace")]
         if let Some(risk) = self.shared.keyspace.risk()

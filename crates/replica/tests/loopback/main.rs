@@ -37,4 +37,5 @@ mod support;
 mod users;
 mod values;
 mod web;
+mod withdrawn;
 mod writes;

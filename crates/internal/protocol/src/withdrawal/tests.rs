@@ -56,7 +56,7 @@ impl TestNode {
     /// The token of a write on this node.
     fn write(&self) -> Token {
         let writer = self.reach.processes.first().unwrap().0;
-        Token { writer, written: self.now, side: self.withdrawal.side(self.now) }
+        Token { writer, written: self.now, side: self.withdrawal.side_for_tokens(self.now) }
     }
 
     /// The token of a write, now, on a node that misses nobody.
@@ -245,7 +245,7 @@ fn bound_foreign_percent_min_and_visitors_max() {
     let before_the_split = Token { written: NOW.minus(60_000), ..node.plain_write_of(1) };
     node.visit(VISITORS_MAX, before_the_split);
     node.visit(VISITORS_MAX / 2, node.write());
-    assert_eq!(node.withdrawal.visitors.len(), VISITORS_MAX);
+    assert_eq!(node.withdrawal.latest_visitors.len(), VISITORS_MAX);
     assert!(!node.visit(VISITORS_MAX * FOREIGN_PERCENT_MIN / 100 - 1, foreign));
     assert!(node.visit(1, foreign));
 }
@@ -359,4 +359,122 @@ fn a_node_signs_no_side_and_stays_while_an_earlier_release_may_need_its_tokens()
     assert!(!node.withdraws_for(node.plain_write_of(1)));
     node.wait(2_000);
     assert!(node.write().side.is_some());
+}
+
+/// Tests rule sides-have-one-order (G12).
+#[test]
+fn the_tokens_of_a_stopping_node_are_no_proof_but_those_of_its_side_are() {
+    for (higher, members, wait_ms) in [(&[1][..], 2, 0), (&[1, 2], 3, 0), (&[1, 2], 3, NOTICE_MS)] {
+        let mut nodes = [higher, higher, &[members]].map(|side| TestNode::split(side, members));
+        nodes.iter_mut().for_each(|node| node.wait(wait_ms + TICK_MS));
+        let [mut stopping, staying, mut lower] = nodes;
+        stopping.withdrawal.handle_stop();
+        assert!(!lower.visit(VISITORS_MAX, stopping.write()), "{higher:?}");
+        assert!(lower.withdraws_for(staying.write()), "{higher:?}");
+    }
+}
+
+#[test]
+fn a_stopping_node_that_misses_nobody_names_no_side() {
+    let mut node = TestNode::start(&[1, 2], 2);
+    node.withdrawal.handle_stop();
+    node.wait(TICK_MS);
+    assert_eq!(node.write().side, None);
+}
+
+/// Tests rule sides-have-one-order (G12).
+#[test]
+fn bound_tick_gap_ms_max_and_just_resumed_ms() {
+    let mut last = TestNode::split(&[3], 3);
+    let mut paused = TestNode::start(&[1, 2, 3], 3);
+    paused.now = paused.now.plus(TICK_GAP_MS_MAX);
+    assert_eq!(paused.write().side, None);
+    paused.now = paused.now.plus(1);
+    assert_eq!(paused.write().side, Some(EMPTY_SIDE), "even before its first tick");
+    paused.now = paused.now.plus(2 * NOTICE_MS);
+    paused.wait(JUST_RESUMED_MS);
+    last.wait(paused.now.since(last.now));
+    assert!(!last.visit(VISITORS_MAX, paused.write()));
+    paused.wait(TICK_MS);
+    assert!(last.withdraws_for(paused.write()));
+}
+
+#[test]
+fn a_node_that_stops_or_resumes_names_no_side_while_a_peer_dissents() {
+    let mut node = TestNode::split(&[1], 2);
+    node.withdrawal.handle_dissent(node.now);
+    node.withdrawal.handle_stop();
+    assert_eq!(node.write().side, None);
+    node.now = node.now.plus(2 * TICK_GAP_MS_MAX);
+    assert_eq!(node.write().side, None);
+}
+
+/// Node 2 has just withdrawn for node 1.
+fn withdrawn_for_one_node() -> (TestNode, TestNode) {
+    let higher = TestNode::split(&[1], 2);
+    let mut node = TestNode::split(&[2], 2);
+    assert!(node.withdraws_for(higher.write()));
+    (node, higher)
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[test]
+fn bound_short_withdrawn_ms() {
+    let (mut node, mut higher) = withdrawn_for_one_node();
+    node.wait(SHORT_WITHDRAWN_MS - 2 * TICK_MS);
+    assert!(node.withdrawal.is_withdrawn());
+    node.wait(TICK_MS);
+    assert!(!node.withdrawal.is_withdrawn() && node.may_lack_sessions());
+
+    higher.wait(node.now.since(higher.now));
+    assert!(node.withdraws_for(higher.write()));
+    node.wait(WITHDRAWN_MS - 2 * TICK_MS);
+    assert!(node.withdrawal.is_withdrawn(), "only the first one is short");
+}
+
+#[test]
+fn the_first_withdrawal_of_the_next_split_is_short_again() {
+    let (mut node, _) = withdrawn_for_one_node();
+    node.wait(SHORT_WITHDRAWN_MS);
+    node.reach = reach(&[1, 2], 2);
+    node.wait(2 * NOTICE_MS);
+    node.shrink(&[2]);
+    let token = Token { written: node.now, ..TestNode::split(&[1], 2).write() };
+    assert!(node.withdraws_for(token));
+    node.wait(SHORT_WITHDRAWN_MS);
+    assert!(!node.withdrawal.is_withdrawn());
+}
+
+#[test]
+fn a_proof_without_a_side_or_of_two_nodes_makes_a_first_withdrawal_long() {
+    for side in [None, TestNode::split(&[1, 2], 3).write().side] {
+        let mut node = TestNode::split(&[3], 3);
+        node.wait(NOTICE_MS + TICK_MS);
+        let of_one_node = Token { written: node.now, ..TestNode::split(&[1], 3).write() };
+        node.visit(1, Token { side, ..of_one_node });
+        assert!(node.withdraws_for(of_one_node));
+        node.wait(WITHDRAWN_MS - 3 * TICK_MS);
+        assert!(node.withdrawal.is_withdrawn(), "{side:?}");
+    }
+}
+
+#[test]
+fn the_last_writes_of_a_side_that_has_died_during_a_withdrawal_start_no_other() {
+    let (mut node, mut higher) = withdrawn_for_one_node();
+    higher.wait(SHORT_WITHDRAWN_MS - 1_000);
+    node.wait(SHORT_WITHDRAWN_MS);
+    assert!(!node.visit(VISITORS_MAX, higher.write()));
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[test]
+fn an_operator_ends_a_withdrawal_unless_the_other_side_writes_again() {
+    let mut node = withdrawn();
+    node.wait(NOTICE_MS);
+    let last = node.plain_write_of(1);
+    node.wait(1_000);
+    node.reach.expected = 1;
+    node.withdrawal.handle_others_gone(node.now);
+    assert!(!node.visit(VISITORS_MAX, last));
+    assert!(node.withdraws_for(node.plain_write_of(1)));
 }

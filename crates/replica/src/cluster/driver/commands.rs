@@ -5,13 +5,40 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use protocol::{
-    Commit, CommitOutcome, Event, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
+    Commit, CommitOutcome, Event, Lifecycle, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
 };
-use session::{SessionKey, Time, Tombstone, VersionToken};
+use session::{EndReason, Population, SessionKey, Time, Tombstone, VersionToken};
 
 use super::shard::{Output, Pending};
 use super::{Driver, ends, millis, shard_of};
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT};
+
+/// What a node that has withdrawn does with a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfWithdrawn {
+    Refuse,
+    Execute,
+}
+
+impl IfWithdrawn {
+    /// A refused logout would leave its session alive, and an end can conflict with no write of
+    /// another side. Lists pass too, because some ends begin with one.
+    // Rule withdraw-on-proof (G13).
+    fn for_library(commit: &Commit) -> Self {
+        match commit.lifecycle {
+            Lifecycle::End(EndReason::Logout | EndReason::Forced) => Self::Execute,
+            Lifecycle::EndAll(_) | Lifecycle::List if Population::under(commit.key).is_none() => {
+                Self::Execute
+            }
+            Lifecycle::End(_)
+            | Lifecycle::EndAll(_)
+            | Lifecycle::List
+            | Lifecycle::Keep
+            | Lifecycle::Create(_)
+            | Lifecycle::Replace(..) => Self::Refuse,
+        }
+    }
+}
 
 impl Driver {
     /// Opens a session for a client with that token. If this process was removed by mistake, the
@@ -60,7 +87,8 @@ impl Driver {
         self: &Arc<Self>,
         commit: Commit,
     ) -> impl Future<Output = CommitOutcome> + use<> {
-        self.commit_within(commit, COMMIT_TIMEOUT)
+        let if_withdrawn = IfWithdrawn::for_library(&commit);
+        self.commit_within(commit, COMMIT_TIMEOUT, if_withdrawn)
     }
 
     /// The same with another time limit for finding a node that executes the commit.
@@ -68,15 +96,16 @@ impl Driver {
         self: &Arc<Self>,
         mut commit: Commit,
         timeout: Duration,
+        if_withdrawn: IfWithdrawn,
     ) -> impl Future<Output = CommitOutcome> + use<> {
         ends::mark_origin(&mut commit);
         let key = commit.key;
         let mut commit = Some(commit);
-        let mut pending = self.start_commit(key, &mut commit, timeout);
+        let mut pending = self.start_commit(key, &mut commit, timeout, if_withdrawn);
         let driver = matches!(pending, Pending::NotServing).then(|| self.clone());
         async move {
             if let Some(driver) = driver {
-                let ask = |_| driver.start_commit(key, &mut commit, timeout);
+                let ask = |_| driver.start_commit(key, &mut commit, timeout, if_withdrawn);
                 // Boxed, so that the future of every other commit stays small.
                 pending = Box::pin(driver.ask_when_serving(timeout, ask)).await;
             }
@@ -90,8 +119,9 @@ impl Driver {
         key: SessionKey,
         commit: &mut Option<Commit>,
         timeout: Duration,
+        if_withdrawn: IfWithdrawn,
     ) -> Pending {
-        self.ask_to_write(key, |node, ticket, now| {
+        self.ask_to_write(key, if_withdrawn, |node, ticket, now| {
             let commit = commit.take().expect("a commit starts once");
             node.commit(ticket, commit, now.plus(millis(timeout)), now);
         })
@@ -99,7 +129,8 @@ impl Driver {
 
     /// Commits without waiting; true if the commit has already taken effect.
     pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
-        let pending = self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT);
+        let pending =
+            self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT, IfWithdrawn::Refuse);
         matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
     }
 
@@ -127,6 +158,7 @@ impl Driver {
     pub(super) fn ask_to_write(
         &self,
         key: SessionKey,
+        if_withdrawn: IfWithdrawn,
         command: impl FnOnce(&mut Node, Ticket, Time),
     ) -> Pending {
         if self.majority.is_required()
@@ -134,7 +166,7 @@ impl Driver {
         {
             return Pending::Refused(reason);
         }
-        if self.is_withdrawn() {
+        if self.is_withdrawn() && if_withdrawn == IfWithdrawn::Refuse {
             return Pending::Refused(UnavailableReason::Withdrawn);
         }
         self.ask(key, command)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::{Edit, SKEW_MS_MAX, SessionHeader, SessionKey, Time, UserName, VersionVector};
 
-use super::{Driver, millis};
+use super::{Driver, IfWithdrawn, millis};
 use crate::limits::{COMMIT_TIMEOUT, SIGN_IN_RETRY_INTERVAL};
 
 /// The properties of a new session.
@@ -56,7 +56,7 @@ impl Driver {
         let mut new_header = None;
         let ask = |_| {
             let edits = edits.to_vec();
-            self.ask_to_write(key, |node, ticket, now| {
+            self.ask_to_write(key, IfWithdrawn::Refuse, |node, ticket, now| {
                 let created = node.next_timestamp(now);
                 let latest = created.hlc.time().plus(creation.absolute_ms);
                 let hard_deadline = creation.deadline.map_or(latest, |known| known.min(latest));

@@ -44,6 +44,7 @@ use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
 use transport::{Endpoint, NodeName};
 
+pub(crate) use self::commands::IfWithdrawn;
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
 use self::idle::IdlePeriod;

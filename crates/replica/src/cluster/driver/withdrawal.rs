@@ -1,10 +1,10 @@
 //! Tells the [`Withdrawal`] of this node whom it reaches and who visits it, and carries out what it
 //! decides.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use protocol::{Reach, UnavailableReason, Withdrawal};
+use protocol::{Reach, TICK_GAP_MS_MAX, UnavailableReason, Withdrawal};
 use session::{SessionKey, Side, Time, VersionToken};
 
 use super::Driver;
@@ -14,11 +14,15 @@ use crate::config::{Config, WithoutMajority, shared};
 /// Follows the text of [`UnavailableReason::Withdrawn`].
 const WITHDRAWN_REMEDY: &str = "open the UDP port between the nodes, or correct cluster.seeds. \
     This node returns when it reaches the others, or after two minutes without a sign of them \
-    (cluster.withdraw_when_split)";
+    (cluster.withdraw_when_split). If they are dead, run `replica-node members recover --yes` on it";
 
 /// Why a node has withdrawn, and what to do.
-pub(crate) fn withdrawn_message() -> String {
-    format!("{}: {WITHDRAWN_REMEDY}", UnavailableReason::Withdrawn)
+pub(crate) fn withdrawn_message(missing: &[String]) -> String {
+    let reason = UnavailableReason::Withdrawn;
+    if missing.is_empty() {
+        return format!("{reason}: {WITHDRAWN_REMEDY}");
+    }
+    format!("{reason} (missing: {}): {WITHDRAWN_REMEDY}", missing.join(", "))
 }
 
 /// The [`Withdrawal`], and copies of its state that a request reads without a lock.
@@ -30,6 +34,8 @@ pub(super) struct SharedWithdrawal {
     expected_nodes: AtomicUsize,
     /// False while the machine has no side, and so takes no interest in requests.
     has_side: AtomicBool,
+    /// Until this cluster time, in milliseconds, the machine puts no side into tokens.
+    plain_tokens_until: AtomicU64,
     is_withdrawn: AtomicBool,
 }
 
@@ -43,6 +49,7 @@ impl SharedWithdrawal {
             machine: Mutex::default(),
             expected_nodes: AtomicUsize::new(0),
             has_side: AtomicBool::new(false),
+            plain_tokens_until: AtomicU64::new(u64::MAX),
             is_withdrawn: AtomicBool::new(false),
         }
     }
@@ -58,11 +65,22 @@ impl Driver {
     }
 
     /// What the version token of a session must say about this node.
-    pub(crate) fn side(&self) -> Option<Side> {
-        if !self.withdrawal.has_side() {
+    pub(crate) fn side_for_tokens(&self, cluster_time: Time) -> Option<Side> {
+        if cluster_time.0 <= self.withdrawal.plain_tokens_until.load(Ordering::Relaxed) {
             return None;
         }
-        self.withdrawal.machine.lock().side(self.clock.now())
+        self.withdrawal.machine.lock().side_for_tokens(self.clock.now())
+    }
+
+    /// See [`Withdrawal::handle_stop`].
+    pub(crate) fn note_stop(&self) {
+        self.withdrawal.machine.lock().handle_stop();
+        self.idle_period.end();
+    }
+
+    /// See [`Withdrawal::handle_others_gone`].
+    pub(crate) fn note_others_gone(&self) {
+        self.withdrawal.machine.lock().handle_others_gone(self.clock.now());
     }
 
     /// True if the session of this token, which no reachable node has, may live on another side.
@@ -108,6 +126,11 @@ impl Driver {
             }
             machine.handle_tick(reach, now);
             withdrawal.has_side.store(machine.side(now).is_some(), Ordering::Relaxed);
+            let plain_until = match machine.side_for_tokens(now) {
+                Some(_) => Time::default(),
+                None => self.clock.cluster_time().plus(TICK_GAP_MS_MAX),
+            };
+            withdrawal.plain_tokens_until.store(plain_until.0, Ordering::Relaxed);
             machine.is_withdrawn()
         };
         if withdrawal.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed) == is_withdrawn {
@@ -115,7 +138,7 @@ impl Driver {
         }
         self.call_all(|node, _| node.handle_minority(is_withdrawn));
         if is_withdrawn {
-            tracing::error!("{}", withdrawn_message());
+            tracing::error!("{}", withdrawn_message(&[]));
         } else {
             tracing::info!("this node is no longer withdrawn");
         }

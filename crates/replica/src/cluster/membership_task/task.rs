@@ -304,10 +304,19 @@ impl MembershipTask {
             Command::Recover(done) => {
                 let members = self.machine.force_recovery(self.driver.unreachable_members());
                 self.carry_out_actions().await;
+                if members.is_ok() {
+                    self.driver.note_others_gone();
+                }
                 let _ = done.send(members);
             }
             Command::Restore(done) => _ = done.send(self.give_up_missing_logs()),
-            Command::Forget(address, done) => _ = done.send(self.machine.forget(address)),
+            Command::Forget(address, done) => {
+                let is_forgotten = self.machine.forget(address);
+                if self.machine.expected_nodes() <= self.driver.peers.cluster().view.members.len() {
+                    self.driver.note_others_gone();
+                }
+                let _ = done.send(is_forgotten);
+            }
             Command::Stop(done) => {
                 self.raft.stop().await;
                 let _ = done.send(());

@@ -110,7 +110,7 @@ impl ClientSession {
         let id = new_value(&id, SessionId::to_cookie);
         // A new id always has a new version token.
         let version_token =
-            new_value(&version_token, |(key, new)| repository.sign_with_side(*key, new));
+            new_value(&version_token, |(key, new)| repository.sign_with_side(*key, new, now));
         if self.client.carrier == Carrier::Header {
             if id.is_some() || version_token.is_some() {
                 let version_token = version_token.unwrap_or_default();

@@ -57,7 +57,7 @@ pub(crate) fn find_risks(facts: &Facts) -> Vec<Risk> {
     let stuck = if lockout.is_some() { None } else { progress.stuck.clone() };
     let candidates = [
         (RiskKind::Certificate, lockout),
-        (RiskKind::Withdrawn, facts.is_withdrawn.then(withdrawn_message)),
+        (RiskKind::Withdrawn, withdrawn(facts)),
         (RiskKind::Persistence, progress.restore.problem().or_else(|| facts.log_problem.clone())),
         (RiskKind::NoQuorum, stuck),
         (RiskKind::Seeds, useless_seeds(facts)),
@@ -120,6 +120,29 @@ impl Facts {
 
     fn silent_names(&self) -> Vec<String> {
         self.silent.iter().map(|name| name.0.escape_debug().to_string()).collect()
+    }
+}
+
+fn withdrawn(facts: &Facts) -> Option<String> {
+    if !facts.is_withdrawn {
+        return None;
+    }
+    let mut addresses = facts.progress.remembered.clone();
+    for member in facts.view.members.iter().filter(|it| facts.silent.contains(&it.name)) {
+        addresses.insert(member.address.to_string(), Some(member.name.clone()));
+    }
+    let mut nodes = Vec::new();
+    for (address, name) in addresses {
+        nodes.push(match name {
+            Some(name) => format!("{} at {}", name.0.escape_debug(), address.escape_debug()),
+            None => address.escape_debug().to_string(),
+        });
+    }
+    let message = withdrawn_message(&nodes);
+    // This names a seed that does not resolve, and so has no address.
+    match &facts.progress.isolation {
+        Some(isolation) => Some(format!("{message}; {isolation}")),
+        None => Some(message),
     }
 }
 
