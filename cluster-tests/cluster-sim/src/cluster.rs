@@ -120,6 +120,8 @@ pub(crate) struct Cluster {
     /// The configuration of the next processes, with values in TOML.
     settings: Mutex<BTreeMap<&'static str, String>>,
     hosts: Mutex<BTreeMap<usize, Host>>,
+    /// When a node has ended without a chance to hand its data to all others.
+    losses: Mutex<Vec<(Instant, usize)>>,
 }
 
 impl Cluster {
@@ -134,6 +136,7 @@ impl Cluster {
             network_delay: Mutex::default(),
             settings: Mutex::default(),
             hosts: Mutex::default(),
+            losses: Mutex::default(),
         };
         cluster.set("cluster.secret", SECRET);
         cluster.set("cluster.seeds", [format!("{DNS_NAME}:7001")]);
@@ -292,9 +295,18 @@ impl Cluster {
             });
             let ip = self.address(node).ip();
             self.name_server.lock().handle_end(ip);
+            if end != End::Sigterm || self.network.has_cuts() {
+                self.losses.lock().push((Instant::now(), node));
+            }
         }
         self.publish_names();
         Ok(())
+    }
+
+    /// The nodes that have crashed since that time, or have stopped during a cut.
+    pub(crate) fn nodes_lost_since(&self, time: Instant) -> Vec<usize> {
+        let losses = self.losses.lock();
+        losses.iter().filter(|(at, _)| *at >= time).map(|(_, node)| *node).collect()
     }
 
     /// Cuts all links between these nodes and the others.

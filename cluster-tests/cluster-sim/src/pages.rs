@@ -14,9 +14,12 @@ pub(crate) const USER: &str = "user";
 const CLICKS: Counter = Counter::new("clicks");
 
 /// With `form` in the query, `/page` has a form, and so gives a stranger a session and new cookies.
-/// With `write`, it changes the session of a user.
+/// With `write`, it adds 1 to a counter in the session of a user. `/clicks` shows that counter.
 pub(crate) fn routes(replica: &Replica) -> Router {
-    Router::new().route("/page", get(page)).layer(SessionLayer::new(replica))
+    Router::new()
+        .route("/page", get(page))
+        .route("/clicks", get(clicks))
+        .layer(SessionLayer::new(replica))
 }
 
 async fn page(session: Session, RawQuery(query): RawQuery) -> Result<&'static str, Error> {
@@ -35,4 +38,11 @@ async fn page(session: Session, RawQuery(query): RawQuery) -> Result<&'static st
         session.add(CLICKS, 1)?;
     }
     Ok(visitor)
+}
+
+async fn clicks(session: Session) -> Result<String, Error> {
+    if !session.is_signed_in() {
+        return Ok(STRANGER.to_owned());
+    }
+    Ok(session.count(CLICKS)?.to_string())
 }

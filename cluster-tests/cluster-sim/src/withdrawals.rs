@@ -24,31 +24,34 @@ const UNREADY_MAX: Duration = Duration::from_secs(5);
 /// The last writes of a side that has ended make others withdraw for this long (rule G13).
 const PROOF_AGE_MAX: Duration = Duration::from_secs(15);
 
+/// If the highest side ends, no node is ready for this long at most (rule G13).
+pub(crate) const OUTAGE_MAX: Duration = Duration::from_secs(130);
+
 /// Follows the nodes that serve, to tell whether the highest side may have ended.
 #[derive(Default)]
 struct ReadyNodes {
     /// Those of the last check that found any.
     latest: BTreeMap<usize, Arc<Process>>,
-    /// When a ready node has ended that was cut off from all other ready nodes. The two sides have
-    /// served at once, so the lower one may not have withdrawn yet.
+    /// When a ready node has ended that was cut off from all other ready nodes. If there were others,
+    /// two sides have served at once, and the lower one may not have withdrawn yet.
     side_ended: Option<Instant>,
 }
 
 impl ReadyNodes {
     fn note(&mut self, cluster: &Cluster, ready: BTreeMap<usize, Arc<Process>>) {
-        self.side_ended.take_if(|ended| ended.elapsed() > PROOF_AGE_MAX);
-        for (&node, process) in &self.latest {
-            if process.is_stopping()
-                && ready.keys().all(|&other| cluster.network.separates(node, other))
-            {
+        if !ready.is_empty() {
+            self.side_ended.take_if(|ended| ended.elapsed() > PROOF_AGE_MAX);
+        }
+        let (ended, running): (Vec<usize>, Vec<usize>) =
+            self.latest.keys().partition(|node| self.latest[node].is_stopping());
+        for node in ended {
+            if running.iter().all(|&other| cluster.network.separates(node, other)) {
                 self.side_ended = Some(Instant::now());
             }
         }
-        self.latest = ready;
-    }
-
-    fn may_highest_side_have_ended(&self) -> bool {
-        self.side_ended.is_some() || self.latest.values().any(|process| process.is_stopping())
+        if !ready.is_empty() {
+            self.latest = ready;
+        }
     }
 }
 
@@ -89,19 +92,24 @@ fn watch_health(cluster: &Cluster, is_over: IsOver<'_>) -> Result<bool> {
                 ready.insert(node, process);
             }
         }
-        if withdrawn == 0 || !ready.is_empty() {
+        let is_served = withdrawn == 0 || !ready.is_empty();
+        ready_nodes.note(cluster, ready);
+        if is_served {
             last_served = Instant::now();
+            continue;
         }
-        if !ready.is_empty() {
-            ready_nodes.note(cluster, ready);
-        } else if withdrawn > 0 && !ready_nodes.may_highest_side_have_ended() {
-            let is_brief = withdrawn < running.len() && last_served.elapsed() < UNREADY_MAX;
-            ensure!(
-                is_brief,
-                "the highest side runs, but no node is ready: {:?}",
-                cluster.healths()
-            );
-        }
+        let outage_max = if ready_nodes.side_ended.is_some() {
+            OUTAGE_MAX
+        } else if withdrawn < running.len() {
+            UNREADY_MAX
+        } else {
+            Duration::ZERO
+        };
+        ensure!(
+            last_served.elapsed() < outage_max,
+            "no node is ready for more than {outage_max:?}: {:?}",
+            cluster.healths()
+        );
     }
     Ok(was_cut)
 }

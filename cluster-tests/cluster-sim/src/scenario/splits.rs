@@ -6,12 +6,14 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use test_support::addresses::Nodes as _;
+use test_support::client::Client;
 
-use super::{SECOND, in_turn, shuffled};
+use super::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
-use crate::crowd::{Crowd, Report, Routing, Traffic};
+use crate::crowd::{self, Balancer, Report, Routing, Traffic};
 use crate::network::both_ways;
-use crate::withdrawals;
+use crate::withdrawals::{self, OUTAGE_MAX, WITHDRAWN};
 
 const TRAFFIC: Traffic =
     Traffic { users: 150, login_interval: SECOND, write_percent: 10, routing: Routing::Healthy };
@@ -28,6 +30,10 @@ const SPLIT: Duration = Duration::from_secs(180);
 
 /// A node has withdrawn and left the balancer after this time.
 const WITHDRAWS_WITHIN: Duration = Duration::from_secs(30);
+
+/// A node that has withdrawn for a single node returns into the split once more. That may fail this
+/// share of the requests.
+const EARLY_RETURN_PERCENT: usize = 2;
 
 /// A rollout goes on once a new node has been ready for this long.
 const MIN_READY: Duration = Duration::from_secs(20);
@@ -49,7 +55,7 @@ pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
     let nodes = form(cluster, 2)?;
     let report = split(cluster, TRAFFIC, || cluster.partition(&nodes[..1]))?;
     ensure!(report.withdrawn.len() == 1, "{report}");
-    check_losses(&report, 5, 4)
+    check_losses(&report, 5, 4 + EARLY_RETURN_PERCENT)
 }
 
 /// In `primary-backup`, the three nodes lack some sessions, so their losses have no limit. Every
@@ -74,7 +80,7 @@ pub(super) fn all_apart(cluster: &Cluster) -> Result<()> {
     let cuts = [both_ways(&[0], &[1, 2]), both_ways(&[1], &[2])].concat();
     let report = split(cluster, TRAFFIC, || cluster.network.cut(cuts))?;
     ensure!(report.withdrawn.len() == 2, "{report}");
-    check_losses(&report, 10, 15)
+    check_losses(&report, 10, 15 + EARLY_RETURN_PERCENT)
 }
 
 /// One node is cut off, and then the other two are cut apart before it has withdrawn. Its visitors
@@ -84,12 +90,12 @@ pub(super) fn one_cut_after_another(cluster: &Cluster) -> Result<()> {
     form(cluster, 3)?;
     let first = both_ways(&[0], &[1, 2]);
     let both = [first.clone(), both_ways(&[1], &[2])].concat();
-    let report = with_crowd(cluster, LIGHT_TRAFFIC, |crowd| {
+    let report = with_crowd(cluster, LIGHT_TRAFFIC, |balancer| {
         cluster.network.cut(first);
         sleep(SECOND + (2 * SECOND).mul_f64(fastrand::f64()));
         cluster.network.cut(both);
         sleep(2 * WITHDRAWS_WITHIN);
-        ensure!(crowd.up_nodes().len() == 1, "{:?}", cluster.healths());
+        ensure!(balancer.up_nodes().len() == 1, "{:?}", cluster.healths());
         Ok(())
     })?;
     check_always_ready(&report)
@@ -169,17 +175,112 @@ pub(super) fn the_larger_side_dies(cluster: &Cluster) -> Result<()> {
     let nodes = form(cluster, 3)?;
     // Its last proofs are newest if the balancer goes on sending it visitors.
     let routing = in_turn(cluster, &[Routing::Healthy, Routing::Unchecked]);
-    let report = with_crowd(cluster, Traffic { routing, ..LIGHT_TRAFFIC }, |crowd| {
+    let report = with_crowd(cluster, Traffic { routing, ..LIGHT_TRAFFIC }, |balancer| {
         cluster.partition(&nodes[..1]);
         sleep(WITHDRAWS_WITHIN);
         cluster.end(&nodes[1..], End::PowerLoss)?;
         sleep(SPLIT);
-        ensure!(crowd.up_nodes() == nodes[..1], "{:?}", cluster.healths());
+        ensure!(balancer.up_nodes() == nodes[..1], "{:?}", cluster.healths());
         Ok(())
     })?;
     ensure!(report.withdrawn == [nodes[0]].into(), "{report}");
-    ensure!(report.longest_outage <= 130 * SECOND, "{report}");
+    ensure!(report.longest_outage <= OUTAGE_MAX, "{report}");
     Ok(())
+}
+
+/// Half of the users have chosen "stay signed in".
+pub(super) fn logouts_on_a_withdrawn_node(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let mut copies = Vec::new();
+    for number in 0..40 {
+        let mut client = Client::new();
+        let action = if number % 2 == 0 { "login" } else { "remember" };
+        cluster.get(&mut client, nodes[number % 3], &format!("/{action}?user=user{number}"))?;
+        ensure!(cluster.get(&mut client, nodes[0], "/count")?.status == 200, "no session");
+        copies.push(client.jar);
+    }
+    let mut answers = Vec::new();
+    with_crowd(cluster, LIGHT_TRAFFIC, |_| {
+        cluster.partition(&nodes[..1]);
+        sleep(WITHDRAWS_WITHIN);
+        let health = cluster.status(nodes[0])?.health;
+        ensure!(health.contains(WITHDRAWN), "{health}");
+        for jar in &copies {
+            let logout = cluster.get(&mut Client::with_jar(jar.clone()), nodes[0], "/logout")?;
+            answers.push((logout.status, logout.ack().map(|(got, _)| got)));
+        }
+        Ok(())
+    })?;
+    for node in nodes {
+        for jar in &copies {
+            let mut reopened = jar.clone();
+            reopened.close_browser();
+            for jar in [jar.clone(), reopened] {
+                let response = cluster.get(&mut Client::with_jar(jar), node, "/count")?;
+                ensure!(response.status == 401, "a copy of the cookies gets {response:?}");
+            }
+        }
+    }
+    ensure!(answers.iter().all(|answer| *answer == (200, Some(0))), "{answers:?}");
+    Ok(())
+}
+
+/// A VPN stops first, or a network policy forgets a terminating pod.
+pub(super) fn the_older_of_two_stops_behind_a_cut(cluster: &Cluster) -> Result<()> {
+    cluster.set("node.drain_grace", "7s");
+    form(cluster, 2)?;
+    let older = oldest(cluster)?;
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        cluster.partition(&[older]);
+        cluster.end(&[older], End::Sigterm)?;
+        sleep(WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn.iter().all(|node| *node == older), "{report}");
+    check_always_ready(&report)
+}
+
+/// The node answers its backlog before it learns that it is alone.
+pub(super) fn a_node_resumes_and_dies(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        cluster.end(&nodes[..1], End::PowerLoss)?;
+        sleep(WITHDRAWS_WITHIN);
+        let older = oldest(cluster)?;
+        cluster.process(older)?.machine.pause(28 * SECOND);
+        sleep(SECOND / 10);
+        cluster.end(&[older], End::Sigkill)?;
+        sleep(WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.withdrawn.is_empty(), "{report}");
+    check_always_ready(&report)
+}
+
+pub(super) fn the_ready_one_of_two_dies(cluster: &Cluster) -> Result<()> {
+    form(cluster, 2)?;
+    let older = oldest(cluster)?;
+    // In the longer time, the other node leaves the balancer, and misses the last proofs.
+    let time = in_turn(cluster, &[6 * SECOND, 6 * SECOND, 6 * SECOND + up_to(12 * SECOND)]);
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        cluster.partition(&[older]);
+        sleep(time);
+        cluster.end(&[older], End::PowerLoss)?;
+        sleep(2 * WITHDRAWS_WITHIN);
+        Ok(())
+    })?;
+    ensure!(report.longest_outage <= 25 * SECOND, "{report}");
+    Ok(())
+}
+
+/// The running node that wins a tie.
+fn oldest(cluster: &Cluster) -> Result<usize> {
+    let mut ages = Vec::new();
+    for node in cluster.running() {
+        ages.push((cluster.status(node)?.incarnation, node));
+    }
+    ages.sort_unstable();
+    Ok(ages[0].1)
 }
 
 /// A machine boots with a firewall. It waits for its seeds, and then founds a cluster.
@@ -197,7 +298,7 @@ fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
     })?;
     ensure!(report.withdrawn == [node].into(), "{report}");
     check_always_ready(&report)?;
-    check_losses(&report, 5, 4)
+    check_losses(&report, 5, if count == 2 { 4 + EARLY_RETURN_PERCENT } else { 4 })
 }
 
 /// The seeds of the old nodes do not list the new node, so they miss nobody.
@@ -205,16 +306,19 @@ fn roll_out_a_mistyped_seed(cluster: &Cluster, count: usize) -> Result<()> {
     cluster.set_seeds(0..count);
     form(cluster, count)?;
     let new = count;
-    let report = Crowd::during(cluster, TRAFFIC, |crowd| {
+    let visits = crowd::visit_during(cluster, TRAFFIC, |balancer| {
         cluster.set("cluster.seeds", ["mistyped.test:7001"]);
         cluster.start(new)?;
         let began = Instant::now();
         while began.elapsed() < SPLIT {
-            ensure!(crowd.up_for(new) < Some(MIN_READY), "the rollout replaces an old node");
+            ensure!(balancer.up_for(new) < Some(MIN_READY), "the rollout replaces an old node");
             sleep(SECOND);
         }
-        Ok(())
+        // The operator takes the rollout back. The new node has nobody to hand its data to.
+        cluster.end(&[new], End::Sigkill)
     })?;
+    let report = visits.audit(cluster)?;
+    report.check_promises()?;
     ensure!(report.withdrawn == [new].into(), "{report}");
     check_losses(&report, 5, 4)
 }
@@ -239,15 +343,18 @@ fn split(cluster: &Cluster, traffic: Traffic, cut: impl FnOnce()) -> Result<Repo
 fn with_crowd(
     cluster: &Cluster,
     traffic: Traffic,
-    act: impl FnOnce(&Crowd<'_>) -> Result<()>,
+    act: impl FnOnce(&Balancer<'_>) -> Result<()>,
 ) -> Result<Report> {
-    Crowd::during(cluster, traffic, |crowd| {
-        withdrawals::watch(cluster, || act(crowd))?;
+    let visits = crowd::visit_during(cluster, traffic, |balancer| {
+        withdrawals::watch(cluster, || act(balancer))?;
         cluster.network.cut([]);
         cluster.await_health(HEALS_WITHIN)?;
         sleep(6 * SECOND);
         Ok(())
-    })
+    })?;
+    let report = visits.audit(cluster)?;
+    report.check_promises()?;
+    Ok(report)
 }
 
 /// Returns the nodes in a random order.

@@ -2,16 +2,18 @@
 
 use std::thread::sleep;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use test_support::wait::wait_for_within;
 
 use super::conditions::Conditions;
 use super::full_stop::full_stop;
 use super::relay::relay;
 use super::round::Round;
 use crate::cluster::{End, RETURN_WITHIN};
-use crate::crowd::{Crowd, Routing, Traffic};
+use crate::crowd::{self, Routing, Traffic};
 use crate::network::both_ways;
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
+use crate::withdrawals::{OUTAGE_MAX, WITHDRAWN};
 
 type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;
 
@@ -139,15 +141,16 @@ fn end_during_cut(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> 
 }
 
 /// Browsers move between the sides, so nodes withdraw. The cuts may change, and a node may restart.
-/// The browsers lose writes and sessions by design, so they replace the clients of the history.
+/// The browsers read older data and lose sessions by design, so they replace the clients of the history.
 fn split_behind_a_balancer(round: &mut Round<'_>, conditions: &Conditions) -> Result<()> {
     let routing = one_of([Routing::Healthy, Routing::Healthy, Routing::Unchecked]);
     let traffic = Traffic { users: 20, login_interval: 5 * SECOND, write_percent: 50, routing };
     let nodes = round.setup.nodes;
+    let cluster = round.cluster;
+    let mut visits = None;
     round.without_clients();
     round.under_load(conditions, |round| {
-        let cluster = round.cluster;
-        Crowd::during(cluster, traffic, |_| {
+        visits = Some(crowd::visit_during(cluster, traffic, |_| {
             let mut cuts = Vec::new();
             for _ in 0..one_of([1, 1, 2, 3]) {
                 let order = shuffled(0..nodes);
@@ -166,10 +169,18 @@ fn split_behind_a_balancer(round: &mut Round<'_>, conditions: &Conditions) -> Re
                 round.start(node)?;
             }
             sleep(10 * SECOND + up_to(2 * RETURN_WITHIN));
-            Ok(())
-        })?;
+            // A repair would hide an outage that does not end by itself.
+            let is_served = || {
+                let healths = cluster.healths();
+                let is_any_ready = healths.iter().any(|(_, health)| health.starts_with("ok"));
+                let is_any_withdrawn = healths.iter().any(|(_, health)| health.contains(WITHDRAWN));
+                (is_any_ready || !is_any_withdrawn).then_some(())
+            };
+            wait_for_within("a node is ready", OUTAGE_MAX, SECOND, is_served)
+        })?);
         Ok(())
-    })
+    })?;
+    visits.context("the browsers have not come")?.audit(cluster)?.check_promises()
 }
 
 fn some_nodes(round: &Round<'_>, most: usize) -> Vec<usize> {
