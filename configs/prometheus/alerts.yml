@@ -15,7 +15,7 @@ groups:
           summary: "{{ $labels.instance }} needs an operator: its /health says why"
       # A second failure would sign users out, or logouts do not reach all nodes.
       - alert: SessionsAtRisk
-        expr: replica_risk{kind=~"few_copies|missing_nodes|seeds"} == 1
+        expr: replica_risk{kind=~"few_copies|missing_nodes|seeds|withdrawn"} == 1
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.kind }}: its /health says what to do"
@@ -35,7 +35,7 @@ groups:
       - alert: DataLost
         expr: increase(replica_slots_lost_total[10m]) + increase(replica_writes_lost_total[10m]) > 0
         annotations:
-          summary: "{{ $labels.instance }} misses data: raise replication.backups or replication.ack"
+          summary: "{{ $labels.instance }} misses data: repair a split; after a crash, raise replication.backups or replication.ack"
       # A series begins with its first refusal, which `increase` misses. StackExchange.Redis tries
       # CLUSTER and SENTINEL at each connection.
       - alert: RedisCommandMissing

@@ -56,7 +56,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad}
             exp_annotations:
-              summary: "bad misses data: raise replication.backups or replication.ack"
+              summary: "bad misses data: repair a split; after a crash, raise replication.backups or replication.ack"
   # A split of 150 s, a node that stays alone, and one whose peer is back after 45 s.
   - interval: 15s
     input_series:
@@ -79,6 +79,18 @@ tests:
           - exp_labels: {instance: alone, kind: few_copies}
             exp_annotations:
               summary: "alone reports few_copies: its /health says what to do"
+  # One withdrawal of two minutes, and a short one.
+  - interval: 15s
+    input_series:
+      - {series: 'replica_risk{instance="bad", kind="withdrawn"}', values: 0 1x7 0x5}
+      - {series: 'replica_risk{instance="good", kind="withdrawn"}', values: 0x4 1x1 0x7}
+    alert_rule_test:
+      - alertname: SessionsAtRisk
+        eval_time: 90s
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: withdrawn}
+            exp_annotations:
+              summary: "bad reports withdrawn: its /health says what to do"
   # A first refusal, a further one, an old one, and the probes of a client.
   - interval: 1m
     input_series:
