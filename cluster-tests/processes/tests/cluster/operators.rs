@@ -182,7 +182,7 @@ fn a_minority_that_refuses_writes_waits_for_the_operator() {
     wait_until("n1 accepts writes", || log_in() == 200).unwrap();
 }
 
-/// Cuts n3 off until it has withdrawn for two minutes. Then the other two nodes die.
+/// Cuts n3 off until it has begun a long withdrawal. Then the other two nodes die.
 fn withdrawn_survivor() -> Cluster {
     let setup = Setup { proxy_seed: Some(1), ..Setup::default() };
     let mut cluster = Cluster::prepare(&program(), 3, setup).unwrap();

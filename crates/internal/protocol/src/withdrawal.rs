@@ -158,7 +158,7 @@ impl Withdrawal {
     // Rule sides-have-one-order (G12).
     #[must_use]
     pub fn side_for_tokens(&self, now: Time) -> Option<Side> {
-        if now < self.peer_dissents_until {
+        if self.had_dissent_at_last_tick() {
             return None;
         }
         // Requests may run before the first tick after a pause.
@@ -219,6 +219,9 @@ impl Withdrawal {
     pub fn handle_tick(&mut self, reach: Reach, now: Time) {
         if self.has_missed_ticks(now) {
             self.has_just_resumed_until = now.plus(JUST_RESUMED_MS);
+            if self.had_dissent_at_last_tick() {
+                self.handle_dissent(now);
+            }
         }
         self.last_tick = Some(now);
         if self.is_withdrawn && now >= self.returns_at {
@@ -310,7 +313,7 @@ impl Withdrawal {
     }
 
     /// How long a proof that `signer` has signed keeps this node withdrawn.
-    const fn withdrawn_ms(&self, signer: Option<Side>) -> u64 {
+    fn withdrawn_ms(&self, signer: Option<Side>) -> u64 {
         match signer {
             Some(other) if other.nodes == 1 && self.last_return.is_none() => SHORT_WITHDRAWN_MS,
             Some(_) | None => WITHDRAWN_MS,
@@ -322,6 +325,11 @@ impl Withdrawal {
         self.last_return = Some(now);
         self.probation_until = now.plus(PROBATION_MS_MAX);
         self.latest_visitors.clear();
+    }
+
+    /// A pause does not end a dissent, because this process could not hear the peer meanwhile.
+    fn had_dissent_at_last_tick(&self) -> bool {
+        self.last_tick.is_some_and(|tick| tick < self.peer_dissents_until)
     }
 
     fn has_missed_ticks(&self, now: Time) -> bool {

@@ -83,6 +83,7 @@ async fn withdraw(lower: &Replica, higher: &Replica) {
             if lower.status().health.contains("withdrawn") {
                 return;
             }
+            sleep(std::time::Duration::from_millis(20)).await;
         }
     };
     let is_in_time = timeout(Duration::MINUTE.unsigned_abs(), visit).await.is_ok();

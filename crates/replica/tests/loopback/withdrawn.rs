@@ -46,6 +46,7 @@ impl Split {
                 if self.lower.status().health.contains("withdrawn") {
                     return;
                 }
+                tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         let is_in_time = tokio::time::timeout(Duration::from_secs(60), visit).await.is_ok();

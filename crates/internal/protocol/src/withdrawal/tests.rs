@@ -405,7 +405,9 @@ fn a_node_that_stops_or_resumes_names_no_side_while_a_peer_dissents() {
     node.withdrawal.handle_dissent(node.now);
     node.withdrawal.handle_stop();
     assert_eq!(node.write().side, None);
-    node.now = node.now.plus(2 * TICK_GAP_MS_MAX);
+    node.now = node.now.plus(2 * RETURN_WITHIN_MS);
+    assert_eq!(node.write().side, None);
+    node.wait(TICK_MS);
     assert_eq!(node.write().side, None);
 }
 

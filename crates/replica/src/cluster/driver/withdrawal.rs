@@ -13,7 +13,7 @@ use crate::config::{Config, WithoutMajority, shared};
 
 /// Follows the text of [`UnavailableReason::Withdrawn`].
 const WITHDRAWN_REMEDY: &str = "open the UDP port between the nodes, or correct cluster.seeds. \
-    This node returns when it reaches the others, or after two minutes without a sign of them \
+    This node returns when it reaches the others, or at most two minutes after their last sign \
     (cluster.withdraw_when_split). If they are dead, run `replica-node members recover --yes` on it";
 
 /// Why a node has withdrawn, and what to do.
