@@ -28,7 +28,7 @@ enum Program {
 const TABLE: [Passthrough; 17] = [
     (
         "cluster-sim",
-        "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace]",
+        "Whole replicas in simulated time: [SCENARIO] [--mode M] --seeds N | --seed S [--trace] | costs",
         Program::Simulator,
     ),
     (

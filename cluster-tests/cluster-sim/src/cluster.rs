@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -68,6 +68,24 @@ impl fmt::Display for Mode {
     }
 }
 
+/// The application that the nodes serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Site {
+    #[default]
+    Library,
+    /// An application on the Redis port.
+    Port,
+    /// The same on three nodes with `cluster.without_majority = "refuse"`.
+    RefusingPort,
+}
+
+/// Why a running node misses the writes of the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Isolation {
+    Split,
+    Pause,
+}
+
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
@@ -122,6 +140,8 @@ pub(crate) struct Cluster {
     hosts: Mutex<BTreeMap<usize, Host>>,
     /// When a node has ended without a chance to hand its data to all others.
     losses: Mutex<Vec<(Instant, usize)>>,
+    isolation: OnceLock<(Isolation, Instant)>,
+    site: Mutex<Site>,
 }
 
 impl Cluster {
@@ -137,6 +157,8 @@ impl Cluster {
             settings: Mutex::default(),
             hosts: Mutex::default(),
             losses: Mutex::default(),
+            isolation: OnceLock::new(),
+            site: Mutex::default(),
         };
         cluster.set("cluster.secret", SECRET);
         cluster.set("cluster.seeds", [format!("{DNS_NAME}:7001")]);
@@ -193,6 +215,19 @@ impl Cluster {
     pub(crate) fn member_list(&self, nodes: impl Iterator<Item = usize>) -> String {
         let members = nodes.map(|node| format!("{} = '{}'", node_name(node), self.address(node)));
         format!("{{ {} }}", Vec::from_iter(members).join(", "))
+    }
+
+    /// Call it before the first start.
+    pub(crate) fn set_site(&self, site: Site) {
+        *self.site.lock() = site;
+        if site == Site::RefusingPort {
+            self.set("cluster.without_majority", "refuse");
+            self.set("cluster.expect", 3);
+        }
+    }
+
+    pub(crate) fn site(&self) -> Site {
+        *self.site.lock()
     }
 
     pub(crate) fn keep_logs(&self) {
@@ -259,7 +294,7 @@ impl Cluster {
             let config = Config::from_toml(&toml, folder)?;
             // Inside the process, a missing file would end the whole run.
             config.token_keys()?;
-            host.process = Some(Process::start(machine, config));
+            host.process = Some(Process::start(machine, config, self.site()));
             Ok(())
         })?;
         self.publish_names();
@@ -296,15 +331,30 @@ impl Cluster {
             let ip = self.address(node).ip();
             self.name_server.lock().handle_end(ip);
             if end != End::Sigterm || self.network.has_cuts() {
-                self.losses.lock().push((Instant::now(), node));
+                self.note_loss(node);
             }
         }
         self.publish_names();
         Ok(())
     }
 
+    /// This node has just ended, and may have taken writes with it.
+    pub(crate) fn note_loss(&self, node: usize) {
+        self.losses.lock().push((Instant::now(), node));
+    }
+
+    /// From now on, some node serves without the latest writes of the others.
+    pub(crate) fn note_isolation(&self, isolation: Isolation) {
+        self.isolation.get_or_init(|| (isolation, Instant::now()));
+    }
+
+    /// The first one, and when it has begun.
+    pub(crate) fn isolation(&self) -> Option<(Isolation, Instant)> {
+        self.isolation.get().copied()
+    }
+
     /// The nodes that have crashed since that time, or have stopped during a cut.
-    pub(crate) fn nodes_lost_since(&self, time: Instant) -> Vec<usize> {
+    pub(crate) fn nodes_lost_since(&self, time: Instant) -> BTreeSet<usize> {
         let losses = self.losses.lock();
         losses.iter().filter(|(at, _)| *at >= time).map(|(_, node)| *node).collect()
     }

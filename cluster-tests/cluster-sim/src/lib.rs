@@ -5,6 +5,7 @@
 //! ```text
 //! campaign           runs many seeds, each in a process of its own
 //! mutants            checks that the scenarios notice a missing rule
+//! costs              the table of what each story costs the crowd, and its record
 //! run                one scenario with one seed, and its trace
 //! scenario           stories with a known end
 //! storm              the scenario that draws its faults
@@ -12,6 +13,7 @@
 //! misconfigurations  the scenario that draws an operator's mistake
 //! deployments        the scenario that draws a correct deployment
 //! orchestrator       replaces and scales nodes, and sends visitors to them
+//! stories            faults that the crowd lives through
 //! crowd              browsers behind a balancer that reaches all sides of a split
 //! withdrawals        checks which nodes leave that balancer
 //! users              sessions that are checked after the faults
@@ -19,6 +21,7 @@
 //! cluster            starts and ends processes, and waits until they are healthy
 //! process            a replica and its service on one machine
 //! pages              what browsers open there
+//! port_pages         the same for an application on the Redis port
 //! port               the Redis port of a process, and its clients
 //! name_server        which nodes DNS lists
 //! network            datagrams between the machines
@@ -27,6 +30,7 @@
 
 mod campaign;
 mod cluster;
+mod costs;
 mod crowd;
 mod deployments;
 mod key_storm;
@@ -37,9 +41,11 @@ mod network;
 mod orchestrator;
 mod pages;
 mod port;
+mod port_pages;
 mod process;
 mod run;
 mod scenario;
+mod stories;
 mod storm;
 mod users;
 mod warnings;
@@ -56,7 +62,10 @@ use crate::scenario::{SCENARIOS, Scenario};
 
 /// Runs whole replicas under faults, in simulated time.
 #[derive(Parser)]
+#[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// All of them, if none is named.
     #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(Scenario::names))
         .map(|name| scenario::named(&name)))]
@@ -84,13 +93,22 @@ struct Arguments {
     mutants: bool,
 }
 
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Prints what each fault costs a visitor, and fails if that is worse than recorded.
+    Costs(costs::Arguments),
+}
+
 /// The program.
 ///
 /// # Errors
 /// A run has found a violation.
 pub fn main() -> Result<()> {
-    let Arguments { mut scenarios, mode, seeds, from, seed, trace, without, mutants } =
+    let Arguments { command, mut scenarios, mode, seeds, from, seed, trace, without, mutants } =
         Arguments::parse();
+    if let Some(Command::Costs(arguments)) = command {
+        return costs::main(arguments);
+    }
     if mutants {
         return mutants::run_all();
     }

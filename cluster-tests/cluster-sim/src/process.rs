@@ -16,8 +16,9 @@ use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 use virtual_os::Machine;
 
-use crate::pages;
+use crate::cluster::Site;
 use crate::port::Port;
+use crate::{pages, port_pages};
 
 /// A caller notices within this time that the process has died.
 const RESET_DELAY: Duration = Duration::from_millis(50);
@@ -55,7 +56,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn start(machine: &'static Machine, config: Config) -> Arc<Self> {
+    pub(crate) fn start(machine: &'static Machine, config: Config, site: Site) -> Arc<Self> {
         let (calls, received) = mpsc::unbounded_channel();
         let process = Arc::new(Self {
             machine,
@@ -67,7 +68,9 @@ impl Process {
         let own = process.clone();
         machine.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-            runtime.expect("it needs no resource").block_on(own.clone().run(config, received));
+            runtime
+                .expect("it needs no resource")
+                .block_on(own.clone().run(config, site, received));
             own.has_ended.store(true, Relaxed);
         });
         process
@@ -134,14 +137,24 @@ impl Process {
         Ok(response)
     }
 
-    async fn run(self: Arc<Self>, config: Config, mut calls: mpsc::UnboundedReceiver<Call>) {
+    async fn run(
+        self: Arc<Self>,
+        config: Config,
+        site: Site,
+        mut calls: mpsc::UnboundedReceiver<Call>,
+    ) {
         let replica = Box::pin(Replica::start(config)).await.expect("the node starts");
-        let router = service::plain_routes(&replica).merge(pages::routes(&replica));
-        let app = App {
+        let mut app = App {
             replica: replica.clone(),
-            router,
+            router: Router::new(),
             keyspace: Arc::default(),
             port: Arc::default(),
+        };
+        app.router = match site {
+            Site::Library => service::plain_routes(&replica).merge(pages::routes(&replica)),
+            Site::Port | Site::RefusingPort => {
+                port_pages::routes(app.port()).merge(replica.health_routes())
+            }
         };
         let mut drained = pin!(replica.drain_on(async move { self.sigterm.notified().await }));
         let mut failed = pin!(replica.failed());

@@ -29,31 +29,11 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Everything that it prints follows from the run, except the last line with the times.
     pub(crate) fn simulate(self, trace: Option<&str>) -> Result<()> {
-        prepare_process()?;
         if let Some(mutant) = self.without {
             mutant.activate();
         }
-        let folder = tempfile::tempdir()?;
-        // Paths appear in logs, and must be the same in each run.
-        std::env::set_current_dir(&folder)?;
-        virtual_os::take_over(self.seed);
-        // Scenarios draw with the functions of `fastrand`, on this thread.
-        fastrand::seed(self.seed ^ (self.mode as u64) << 63);
-        let printed = tracing_subscriber::fmt::layer()
-            .with_timer(time_and_machine as fn(&mut Writer<'_>) -> fmt::Result)
-            .with_target(false)
-            .with_ansi(false)
-            .with_filter(EnvFilter::new(trace.unwrap_or("cluster_sim=info")));
-        tracing_subscriber::registry().with(printed).with(warnings::layer()).init();
-
-        let cluster = Cluster::new(self.mode, self.seed);
-        let result = (self.scenario.run)(&cluster);
-        println!("hash of all datagrams {:016x}", cluster.network.fingerprint());
-        let processor = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64();
-        println!("simulated {:.3} s in {processor:.3} s", virtual_os::now().as_secs_f64());
-        result
+        simulate(self.mode, self.seed, trace, self.scenario.run)
     }
 }
 
@@ -63,6 +43,36 @@ impl fmt::Display for Run {
         write!(f, "{} --mode {} --seed {}", self.scenario.name, self.mode, self.seed)?;
         self.without.map_or(Ok(()), |mutant| write!(f, " --without {}", mutant.name))
     }
+}
+
+/// Runs `act` in simulated time. Everything that it prints follows from the seed, except the last
+/// line with the times.
+pub(crate) fn simulate(
+    mode: Mode,
+    seed: u64,
+    trace: Option<&str>,
+    act: impl FnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
+    prepare_process()?;
+    let folder = tempfile::tempdir()?;
+    // Paths appear in logs, and must be the same in each run.
+    std::env::set_current_dir(&folder)?;
+    virtual_os::take_over(seed);
+    // Scenarios draw with the functions of `fastrand`, on this thread.
+    fastrand::seed(seed ^ (mode as u64) << 63);
+    let printed = tracing_subscriber::fmt::layer()
+        .with_timer(time_and_machine as fn(&mut Writer<'_>) -> fmt::Result)
+        .with_target(false)
+        .with_ansi(false)
+        .with_filter(EnvFilter::new(trace.unwrap_or("cluster_sim=info")));
+    tracing_subscriber::registry().with(printed).with(warnings::layer()).init();
+
+    let cluster = Cluster::new(mode, seed);
+    let result = act(&cluster);
+    println!("hash of all datagrams {:016x}", cluster.network.fingerprint());
+    let processor = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64();
+    println!("simulated {:.3} s in {processor:.3} s", virtual_os::now().as_secs_f64());
+    result
 }
 
 /// Keeps this thread, and all threads and processes that it starts, on one core.

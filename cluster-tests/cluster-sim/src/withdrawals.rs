@@ -56,7 +56,7 @@ impl ReadyNodes {
 }
 
 /// Runs `act`, and watches the nodes meanwhile.
-pub(crate) fn watch(cluster: &Cluster, act: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(crate) fn watch<T>(cluster: &Cluster, act: impl FnOnce() -> Result<T>) -> Result<T> {
     let (mut watched, result) = in_background(1, |_, is_over| watch_health(cluster, is_over), act);
     let was_cut = watched.remove(0)?;
     let has_withdrawn = warnings::take().contains(WITHDRAWN);

@@ -10,9 +10,9 @@ use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 
-use super::balancer::Readiness;
-use super::browser::{Browser, Exchange, Stage};
-use crate::cluster::{Cluster, Mode};
+use super::balancer::{Exchange, Readiness};
+use super::browser::{Browser, Stage};
+use crate::cluster::{Cluster, Isolation, Mode, Site};
 use crate::pages::STRANGER;
 use crate::scenario::SECOND;
 use crate::withdrawals::WITHDRAWN;
@@ -20,6 +20,9 @@ use crate::withdrawals::WITHDRAWN;
 /// Nodes wait for the holder of a lost session or write for `cluster.return_within`, and then for
 /// their probation (promise P1).
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(120 + 60);
+
+/// With `"refuse"`, the smaller side fails writes from about 5 s into a split.
+const REFUSES_WITHIN: Duration = Duration::from_secs(6);
 
 /// What the browsers and the balancer have seen.
 #[must_use = "audit them after the repair"]
@@ -50,12 +53,12 @@ pub(crate) struct Report {
 }
 
 impl Visits {
-    /// Call it when the running nodes are one healthy cluster.
-    pub(crate) fn audit(self, cluster: &Cluster) -> Result<Report> {
+    /// The running nodes must have been one healthy cluster since they were `repaired`.
+    pub(crate) fn audit(self, cluster: &Cluster, repaired: Instant) -> Result<Report> {
         let Readiness { withdrawn, longest_outage } = self.readiness;
         let mut audit = Audit {
             cluster,
-            began: Instant::now(),
+            repaired,
             report: Report { withdrawn, longest_outage, ..Report::default() },
         };
         for browser in &self.browsers {
@@ -92,7 +95,7 @@ impl fmt::Display for Report {
 
 struct Audit<'a> {
     cluster: &'a Cluster,
-    began: Instant,
+    repaired: Instant,
     report: Report,
 }
 
@@ -119,7 +122,7 @@ impl Audit<'_> {
         logout: &Exchange,
     ) -> Result<()> {
         self.report.logouts += 1;
-        if self.counts_on_all_nodes(cookies)?.is_empty() {
+        if self.counts_on_all_nodes(cookies)? == [None].into() {
             return Ok(());
         }
         self.report.undone_logouts += 1;
@@ -138,7 +141,15 @@ impl Audit<'_> {
     // Tests promises P2 and P4.
     fn check_writes(&mut self, browser: &Browser) -> Result<()> {
         let counts = self.counts_on_all_nodes(&browser.client.jar)?;
-        let (Some(&lowest), Some(&highest)) = (counts.first(), counts.last()) else {
+        let (Some(&Some(lowest)), Some(&Some(highest))) = (counts.first(), counts.last()) else {
+            // A logout without an answer may have taken effect.
+            let has_cookies = matches!(browser.stage, Stage::Clicking) && !browser.was_signed_out;
+            if has_cookies && browser.login.as_ref().is_some_and(|it| !self.may_be_lost(it)) {
+                self.report.broken_promises.push(format!(
+                    "browser{}: its session is missing on a node: {counts:?}",
+                    browser.user
+                ));
+            }
             return Ok(());
         };
         let writes = browser.writes.len();
@@ -155,30 +166,58 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// True if more nodes have lost their data since this write or logout than have acknowledged it.
+    /// True if a promise allows the loss of this write or logout.
     fn may_be_lost(&self, exchange: &Exchange) -> bool {
-        let (acks, _) = exchange.response.ack().unwrap_or_default();
-        let lost = self.cluster.nodes_lost_since(exchange.sent);
+        self.may_have_lost_all_copies(exchange) || self.may_meet_stale_read(exchange)
+    }
+
+    /// The port has no version token. So after a pause or in a split, its application can read an old
+    /// value and write that back, or miss the key that a logout must delete.
+    fn may_meet_stale_read(&self, exchange: &Exchange) -> bool {
+        let Some((isolation, since)) = self.cluster.isolation() else { return false };
+        if exchange.sent >= self.repaired {
+            return false;
+        }
+        match (self.cluster.site(), isolation) {
+            (Site::Library, _) => false,
+            (Site::Port, _) | (Site::RefusingPort, Isolation::Pause) => exchange.answered >= since,
+            (Site::RefusingPort, Isolation::Split) => {
+                exchange.answered >= since && exchange.sent < since + REFUSES_WITHIN
+            }
+        }
+    }
+
+    /// True if more nodes have lost their data since this write or logout than have acknowledged it.
+    fn may_have_lost_all_copies(&self, exchange: &Exchange) -> bool {
+        let acks = match self.cluster.site() {
+            Site::Library => exchange.response.ack().unwrap_or_default().0,
+            // The port reports none, but waits for the other nodes.
+            Site::Port | Site::RefusingPort => 1,
+        };
+        let mut lost = self.cluster.nodes_lost_since(exchange.sent);
+        lost.retain(|node| exchange.side.contains(node));
         // In `primary-backup`, the node that has answered may have passed the write on.
         let may_have_writer =
             self.cluster.mode == Mode::PrimaryBackup || lost.contains(&exchange.node);
         may_have_writer && lost.len() > acks as usize
     }
 
-    /// The counters that the nodes show for these cookies; none if no node finds a user.
-    fn counts_on_all_nodes(&self, cookies: &CookieJar) -> Result<BTreeSet<usize>> {
+    /// The counters that the nodes show for these cookies. `None` stands for a node that finds no user.
+    fn counts_on_all_nodes(&self, cookies: &CookieJar) -> Result<BTreeSet<Option<usize>>> {
         let mut counts = BTreeSet::new();
         for node in self.cluster.running() {
             let mut client = Client::with_jar(cookies.clone());
             let mut response = self.cluster.get(&mut client, node, "/clicks")?;
-            while response.status == 503 && self.began.elapsed() < UNAVAILABLE_MAX {
+            while response.status >= 500 && self.repaired.elapsed() < UNAVAILABLE_MAX {
                 sleep(SECOND);
                 response = self.cluster.get(&mut client, node, "/clicks")?;
             }
             ensure!(response.status == 200, "{} answers {response:?}", node_name(node));
-            if response.body != STRANGER {
-                counts.insert(response.body.parse()?);
-            }
+            counts.insert(if response.body == STRANGER {
+                None
+            } else {
+                Some(response.body.parse()?)
+            });
         }
         Ok(counts)
     }

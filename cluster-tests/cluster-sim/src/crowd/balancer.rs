@@ -14,17 +14,29 @@ use crate::cluster::Cluster;
 use crate::scenario::SECOND;
 use crate::withdrawals::WITHDRAWN;
 
-/// The defaults of HAProxy: a check every 2 s. Three failures take a node out, two successes bring
-/// it back.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const FALL: u8 = 3;
-const RISE: u8 = 2;
+/// How often `/health` is asked. A balancer may ignore some of the answers.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+struct Checks {
+    /// Every such probe is a check.
+    probes_apart: usize,
+    /// This many failures in a row take a node out.
+    fall: u8,
+    /// This many successes in a row bring it back.
+    rise: u8,
+}
+
+/// The defaults of both balancers.
+const HAPROXY: Checks = Checks { probes_apart: 1, fall: 3, rise: 2 };
+const ALB: Checks = Checks { probes_apart: 15, fall: 2, rise: 5 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Routing {
-    /// Any node whose `/health` passes.
+    /// Any node whose `/health` passes the checks of HAProxy.
     Healthy,
-    /// The same, but a browser stays on its node while that passes.
+    /// The same with the checks of an ALB.
+    SlowChecks,
+    /// A browser stays on its node while that passes the checks of HAProxy.
     Sticky,
     /// Any node that accepts a connection, as with nginx.
     Unchecked,
@@ -37,6 +49,16 @@ pub(super) struct Readiness {
     pub(super) withdrawn: BTreeSet<usize>,
     /// The longest time from the first to the last of the checks that no node passed.
     pub(super) longest_outage: Duration,
+}
+
+/// A request that has got a response.
+pub(super) struct Exchange {
+    pub(super) sent: Instant,
+    pub(super) answered: Instant,
+    pub(super) node: usize,
+    /// The nodes to which `node` could pass the request on, and `node` itself.
+    pub(super) side: BTreeSet<usize>,
+    pub(super) response: Response,
 }
 
 /// A node as the balancer sees it.
@@ -79,10 +101,14 @@ impl<'a> Balancer<'a> {
         self.readiness.into_inner()
     }
 
-    pub(super) fn check_health(&self, is_over: &AtomicBool) {
+    /// The number of the `first_probe` decides when the first check is due.
+    pub(super) fn check_health(&self, first_probe: usize, is_over: &AtomicBool) {
         let mut client = Client::new().with_timeout(SECOND);
         let mut outage_since = None;
+        let checks = if self.routing == Routing::SlowChecks { ALB } else { HAPROXY };
+        let mut probes = first_probe;
         while !is_over.load(Relaxed) {
+            probes += 1;
             let mut is_any_ready = false;
             for node in 0..self.cluster.node_count() {
                 let health = self.cluster.get(&mut client, node, "/health");
@@ -90,30 +116,32 @@ impl<'a> Balancer<'a> {
                     self.readiness.lock().withdrawn.insert(node);
                 }
                 let is_ready = health.is_ok_and(|health| health.status == 200);
-                self.backends.lock().entry(node).or_default().note_check(is_ready);
+                if probes.is_multiple_of(checks.probes_apart) {
+                    self.backends.lock().entry(node).or_default().note_check(is_ready, &checks);
+                }
                 is_any_ready |= is_ready;
             }
             if is_any_ready {
                 outage_since = None;
             } else {
                 let outage =
-                    outage_since.get_or_insert_with(Instant::now).elapsed() + CHECK_INTERVAL;
+                    outage_since.get_or_insert_with(Instant::now).elapsed() + PROBE_INTERVAL;
                 let mut readiness = self.readiness.lock();
                 readiness.longest_outage = readiness.longest_outage.max(outage);
             }
-            sleep(CHECK_INTERVAL);
+            sleep(PROBE_INTERVAL);
         }
     }
 
-    /// Passes a request on, and over nodes that refuse the connection. Returns the node and its
-    /// response, if there is one.
+    /// Passes a request on, and over nodes that refuse the connection. `None` if there is no
+    /// response.
     pub(super) fn forward(
         &self,
         client: &mut Client,
         path: &str,
         last_node: Option<usize>,
         random: &mut Rng,
-    ) -> Option<(usize, Response)> {
+    ) -> Option<Exchange> {
         let mut nodes = self.cluster.running();
         if self.routing != Routing::Unchecked {
             nodes.retain(|node| self.up_for(*node).is_some());
@@ -123,23 +151,33 @@ impl<'a> Balancer<'a> {
                 Some(node) if self.routing == Routing::Sticky && nodes.contains(&node) => node,
                 Some(_) | None => *random.choice(&nodes)?,
             };
+            let sent = Instant::now();
+            let mut side = self.side_of(node);
             match self.cluster.get(client, node, path) {
-                Ok(response) => return Some((node, response)),
+                Ok(response) => {
+                    side.extend(self.side_of(node));
+                    return Some(Exchange { sent, answered: Instant::now(), node, side, response });
+                }
                 Err(RequestError::NotSent(_)) => nodes.retain(|other| *other != node),
                 Err(RequestError::NoResponse(_)) => return None,
             }
         }
     }
+
+    fn side_of(&self, node: usize) -> BTreeSet<usize> {
+        let nodes = 0..self.cluster.node_count();
+        nodes.filter(|other| !self.cluster.network.separates(node, *other)).collect()
+    }
 }
 
 impl Backend {
-    fn note_check(&mut self, is_ready: bool) {
+    fn note_check(&mut self, is_ready: bool, checks: &Checks) {
         if is_ready == self.up_since.is_some() {
             self.opposite_checks = 0;
             return;
         }
         self.opposite_checks += 1;
-        if self.opposite_checks == if is_ready { RISE } else { FALL } {
+        if self.opposite_checks == if is_ready { checks.rise } else { checks.fall } {
             *self = Self { up_since: is_ready.then(Instant::now), opposite_checks: 0 };
         }
     }

@@ -3,23 +3,17 @@
 //! It takes every cookie, and half of its pages have a form. So a node that takes the user for a
 //! guest signs that user out for good.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fastrand::Rng;
-use test_support::client::{Client, CookieJar, Response};
+use test_support::client::{Client, CookieJar};
 
-use super::{Balancer, Traffic};
+use super::Traffic;
+use super::balancer::{Balancer, Exchange};
 use crate::pages::USER;
 
 /// As long as nginx and an ALB wait for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A request that has got a response.
-pub(super) struct Exchange {
-    pub(super) sent: Instant,
-    pub(super) node: usize,
-    pub(super) response: Response,
-}
 
 pub(super) enum Stage {
     SigningIn,
@@ -36,6 +30,7 @@ pub(super) struct Browser {
     pub(super) user: usize,
     pub(super) client: Client,
     pub(super) stage: Stage,
+    pub(super) login: Option<Exchange>,
     /// True once any node has taken the user for a guest. The user then goes on as one.
     pub(super) was_signed_out: bool,
     pub(super) requests: usize,
@@ -55,6 +50,7 @@ impl Browser {
             user,
             client: Client::new().with_timeout(RESPONSE_TIMEOUT),
             stage: Stage::SigningIn,
+            login: None,
             was_signed_out: false,
             requests: 0,
             failed_requests: 0,
@@ -87,11 +83,11 @@ impl Browser {
 
     fn sign_in(&mut self, balancer: &Balancer<'_>) -> bool {
         let login = self.request(balancer, &format!("/login?user=browser{}", self.user));
-        let has_succeeded = login.is_some_and(|login| login.response.status == 200);
-        if has_succeeded {
+        self.login = login.filter(|login| login.response.status == 200);
+        if self.login.is_some() {
             self.stage = Stage::Clicking;
         }
-        has_succeeded
+        self.login.is_some()
     }
 
     fn open_page(&mut self, balancer: &Balancer<'_>) -> bool {
@@ -124,10 +120,9 @@ impl Browser {
     }
 
     fn request(&mut self, balancer: &Balancer<'_>, path: &str) -> Option<Exchange> {
-        let sent = Instant::now();
-        let (node, response) =
+        let exchange =
             balancer.forward(&mut self.client, path, self.last_node, &mut self.random)?;
-        self.last_node = Some(node);
-        Some(Exchange { sent, node, response })
+        self.last_node = Some(exchange.node);
+        Some(exchange)
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn visit_during(
     let seed = fastrand::u64(..);
     scope(|scope| {
         let (balancer, browsers, is_over) = (&balancer, &browsers, &is_over);
-        scope.spawn(|| balancer.check_health(is_over));
+        scope.spawn(move || balancer.check_health((seed % 1_000) as usize, is_over));
         scope.spawn(move || {
             let mut random = Rng::with_seed(seed);
             for user in (0..).take_while(|_| !is_over.load(Relaxed)) {

@@ -22,7 +22,7 @@ use test_support::addresses::Nodes as _;
 use tracing::info;
 use virtual_os::{Machine, dns};
 
-use crate::cluster::{Cluster, End};
+use crate::cluster::{Cluster, End, Site};
 use crate::orchestrator::{Orchestrator, Revision, Strategy};
 use crate::process::Process;
 use crate::scenario::{SECOND, one_of, shuffled, up_to};
@@ -117,7 +117,7 @@ fn start_stranger(address: SocketAddr) -> Result<Arc<Process>> {
     );
     let machine = Machine::new("staging");
     machine.set_address(address.ip());
-    Ok(Process::start(machine, Config::from_toml(&toml, "")?))
+    Ok(Process::start(machine, Config::from_toml(&toml, "")?, Site::Library))
 }
 
 struct Deployment<'a> {

@@ -3,30 +3,22 @@
 //! The nodes have the default settings. 150 users click every 2 s, and one more signs in each second.
 
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::{SECOND, in_turn, shuffled, up_to};
-use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
-use crate::crowd::{self, Balancer, Report, Routing, Traffic};
+use super::{SECOND, in_turn, up_to};
+use crate::cluster::{Cluster, End, Mode};
+use crate::crowd::{Balancer, Report, Routing, Traffic};
 use crate::network::both_ways;
+use crate::stories::{self, LONG, RETURN_WITHIN, TRAFFIC, form, oldest};
 use crate::withdrawals::{self, OUTAGE_MAX, WITHDRAWN};
-
-const TRAFFIC: Traffic =
-    Traffic { users: 150, login_interval: SECOND, write_percent: 10, routing: Routing::Healthy };
 
 /// For stories that only ask which nodes are ready.
 const LIGHT_TRAFFIC: Traffic =
     Traffic { users: 30, login_interval: Duration::from_secs(10), write_percent: 30, ..TRAFFIC };
-
-/// The default of `cluster.return_within`.
-const RETURN_WITHIN: Duration = Duration::from_secs(120);
-
-/// The sides give each other up, and a withdrawn node returns once and outlasts its probation.
-const SPLIT: Duration = Duration::from_secs(180);
 
 /// A node has withdrawn and left the balancer after this time.
 const WITHDRAWS_WITHIN: Duration = Duration::from_secs(30);
@@ -34,9 +26,6 @@ const WITHDRAWS_WITHIN: Duration = Duration::from_secs(30);
 /// A node that has withdrawn for a single node returns into the split once more. That may fail this
 /// share of the requests.
 const EARLY_RETURN_PERCENT: usize = 2;
-
-/// A rollout goes on once a new node has been ready for this long.
-const MIN_READY: Duration = Duration::from_secs(20);
 
 pub(super) fn one_of_three(cluster: &Cluster) -> Result<()> {
     check_losses(&cut_off(cluster, 1, 3, TRAFFIC)?, 5, 4)
@@ -53,7 +42,7 @@ pub(super) fn without_health_checks(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
     let nodes = form(cluster, 2)?;
-    let report = split(cluster, TRAFFIC, || cluster.partition(&nodes[..1]))?;
+    let report = watch(cluster, || stories::cut_off(cluster, &nodes[..1], TRAFFIC, LONG))?;
     ensure!(report.withdrawn.len() == 1, "{report}");
     check_losses(&report, 5, 4 + EARLY_RETURN_PERCENT)
 }
@@ -78,7 +67,11 @@ pub(super) fn all_apart(cluster: &Cluster) -> Result<()> {
     }
     form(cluster, 3)?;
     let cuts = [both_ways(&[0], &[1, 2]), both_ways(&[1], &[2])].concat();
-    let report = split(cluster, TRAFFIC, || cluster.network.cut(cuts))?;
+    let report = with_crowd(cluster, TRAFFIC, |_| {
+        cluster.network.cut(cuts);
+        sleep(LONG);
+        Ok(())
+    })?;
     ensure!(report.withdrawn.len() == 2, "{report}");
     check_losses(&report, 10, 15 + EARLY_RETURN_PERCENT)
 }
@@ -119,26 +112,18 @@ pub(super) fn rollout_of_two(cluster: &Cluster) -> Result<()> {
 
 /// The survivor is the smaller side, and its visitors have the last tokens of the others.
 pub(super) fn two_of_three_vanish(cluster: &Cluster) -> Result<()> {
-    let nodes = form(cluster, 3)?;
-    let report = with_crowd(cluster, TRAFFIC, |_| {
-        // The last node to vanish has had time to sign tokens as a side.
-        cluster.end(&nodes[..1], End::PowerLoss)?;
-        sleep(in_turn(cluster, &[Duration::ZERO, 8 * SECOND]));
-        cluster.end(&nodes[1..2], End::PowerLoss)?;
-        sleep(WITHDRAWS_WITHIN);
-        Ok(())
-    })?;
+    // With a gap, the last node to vanish has had time to sign tokens as a side.
+    let gap = in_turn(cluster, &[Duration::ZERO, 8 * SECOND]);
+    let report = watch(cluster, || stories::two_of_three_vanish(cluster, gap, WITHDRAWS_WITHIN))?;
     ensure!(report.withdrawn.is_empty(), "{report}");
     check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
 }
 
 pub(super) fn behind_sticky_routing(cluster: &Cluster) -> Result<()> {
     let nodes = form(cluster, 3)?;
-    let report = with_crowd(cluster, Traffic { routing: Routing::Sticky, ..TRAFFIC }, |_| {
-        cluster.partition(&nodes[..1]);
-        sleep(2 * WITHDRAWS_WITHIN);
-        Ok(())
-    })?;
+    let traffic = Traffic { routing: Routing::Sticky, ..TRAFFIC };
+    let length = 2 * WITHDRAWS_WITHIN;
+    let report = watch(cluster, || stories::cut_off(cluster, &nodes[..1], traffic, length))?;
     ensure!(report.withdrawn.is_empty(), "{report}");
     check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
 }
@@ -164,7 +149,7 @@ pub(super) fn one_of_the_larger_side_dies(cluster: &Cluster) -> Result<()> {
         cluster.partition(&nodes[..1]);
         sleep(WITHDRAWS_WITHIN);
         cluster.end(&nodes[1..2], End::PowerLoss)?;
-        sleep(SPLIT - WITHDRAWS_WITHIN);
+        sleep(LONG - WITHDRAWS_WITHIN);
         Ok(())
     })?;
     ensure!(report.withdrawn == [nodes[0]].into(), "{report}");
@@ -179,7 +164,7 @@ pub(super) fn the_larger_side_dies(cluster: &Cluster) -> Result<()> {
         cluster.partition(&nodes[..1]);
         sleep(WITHDRAWS_WITHIN);
         cluster.end(&nodes[1..], End::PowerLoss)?;
-        sleep(SPLIT);
+        sleep(LONG);
         ensure!(balancer.up_nodes() == nodes[..1], "{:?}", cluster.healths());
         Ok(())
     })?;
@@ -225,18 +210,9 @@ pub(super) fn logouts_on_a_withdrawn_node(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A VPN stops first, or a network policy forgets a terminating pod.
 pub(super) fn the_older_of_two_stops_behind_a_cut(cluster: &Cluster) -> Result<()> {
-    cluster.set("node.drain_grace", "7s");
-    form(cluster, 2)?;
-    let older = oldest(cluster)?;
-    let report = with_crowd(cluster, TRAFFIC, |_| {
-        cluster.partition(&[older]);
-        cluster.end(&[older], End::Sigterm)?;
-        sleep(WITHDRAWS_WITHIN);
-        Ok(())
-    })?;
-    ensure!(report.withdrawn.iter().all(|node| *node == older), "{report}");
+    let report = watch(cluster, || stories::stop_behind_a_cut(cluster))?;
+    ensure!(report.withdrawn.is_empty(), "{report}");
     check_always_ready(&report)
 }
 
@@ -273,16 +249,6 @@ pub(super) fn the_ready_one_of_two_dies(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The running node that wins a tie.
-fn oldest(cluster: &Cluster) -> Result<usize> {
-    let mut ages = Vec::new();
-    for node in cluster.running() {
-        ages.push((cluster.status(node)?.incarnation, node));
-    }
-    ages.sort_unstable();
-    Ok(ages[0].1)
-}
-
 /// A machine boots with a firewall. It waits for its seeds, and then founds a cluster.
 fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
     if in_turn(cluster, &[false, true]) {
@@ -301,67 +267,35 @@ fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
     check_losses(&report, 5, if count == 2 { 4 + EARLY_RETURN_PERCENT } else { 4 })
 }
 
-/// The seeds of the old nodes do not list the new node, so they miss nobody.
 fn roll_out_a_mistyped_seed(cluster: &Cluster, count: usize) -> Result<()> {
-    cluster.set_seeds(0..count);
-    form(cluster, count)?;
-    let new = count;
-    let visits = crowd::visit_during(cluster, TRAFFIC, |balancer| {
-        cluster.set("cluster.seeds", ["mistyped.test:7001"]);
-        cluster.start(new)?;
-        let began = Instant::now();
-        while began.elapsed() < SPLIT {
-            ensure!(balancer.up_for(new) < Some(MIN_READY), "the rollout replaces an old node");
-            sleep(SECOND);
-        }
-        // The operator takes the rollout back. The new node has nobody to hand its data to.
-        cluster.end(&[new], End::Sigkill)
-    })?;
-    let report = visits.audit(cluster)?;
+    let (report, replaced) = stories::mistyped_seed(cluster, count)?;
+    ensure!(replaced == 0, "the rollout replaces an old node");
+    ensure!(report.withdrawn == [count].into(), "{report}");
     report.check_promises()?;
-    ensure!(report.withdrawn == [new].into(), "{report}");
     check_losses(&report, 5, 4)
 }
 
 /// Cuts some of the nodes off. Exactly these must withdraw.
 fn cut_off(cluster: &Cluster, some: usize, count: usize, traffic: Traffic) -> Result<Report> {
     let nodes = form(cluster, count)?;
-    let report = split(cluster, traffic, || cluster.partition(&nodes[..some]))?;
+    let report = watch(cluster, || stories::cut_off(cluster, &nodes[..some], traffic, LONG))?;
     ensure!(report.withdrawn == nodes[..some].iter().copied().collect(), "{report}");
     Ok(report)
 }
 
-fn split(cluster: &Cluster, traffic: Traffic, cut: impl FnOnce()) -> Result<Report> {
-    with_crowd(cluster, traffic, |_| {
-        cut();
-        sleep(SPLIT);
-        Ok(())
-    })
-}
-
-/// The users click from before `act` until the network is repaired, and all nodes are healthy.
 fn with_crowd(
     cluster: &Cluster,
     traffic: Traffic,
     act: impl FnOnce(&Balancer<'_>) -> Result<()>,
 ) -> Result<Report> {
-    let visits = crowd::visit_during(cluster, traffic, |balancer| {
-        withdrawals::watch(cluster, || act(balancer))?;
-        cluster.network.cut([]);
-        cluster.await_health(HEALS_WITHIN)?;
-        sleep(6 * SECOND);
-        Ok(())
-    })?;
-    let report = visits.audit(cluster)?;
-    report.check_promises()?;
-    Ok(report)
+    watch(cluster, || stories::with_crowd(cluster, traffic, act))
 }
 
-/// Returns the nodes in a random order.
-fn form(cluster: &Cluster, count: usize) -> Result<Vec<usize>> {
-    cluster.set("cluster.return_within", format!("{RETURN_WITHIN:?}"));
-    cluster.form(count)?;
-    Ok(shuffled(0..count))
+/// Checks the withdrawals during a story, and afterwards the logouts and writes of its users.
+fn watch(cluster: &Cluster, story: impl FnOnce() -> Result<Report>) -> Result<Report> {
+    let report = withdrawals::watch(cluster, story)?;
+    report.check_promises()?;
+    Ok(report)
 }
 
 fn check_losses(report: &Report, signed_out_percent: usize, failed_percent: usize) -> Result<()> {

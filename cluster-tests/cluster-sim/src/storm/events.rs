@@ -1,6 +1,7 @@
 //! The events of a round. No more nodes crash than acknowledged writes must survive.
 
 use std::thread::sleep;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result};
 use test_support::wait::wait_for_within;
@@ -180,7 +181,7 @@ fn split_behind_a_balancer(round: &mut Round<'_>, conditions: &Conditions) -> Re
         })?);
         Ok(())
     })?;
-    visits.context("the browsers have not come")?.audit(cluster)?.check_promises()
+    visits.context("the browsers have not come")?.audit(cluster, Instant::now())?.check_promises()
 }
 
 fn some_nodes(round: &Round<'_>, most: usize) -> Vec<usize> {

@@ -1,0 +1,186 @@
+//! The rows and the columns of the table: the stories, and the sites on which each one runs.
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+use crate::cluster::{Cluster, Mode, Site};
+use crate::crowd::{Report, Routing, Traffic};
+use crate::scenario::SECOND;
+use crate::stories::{self, LONG, TRAFFIC};
+
+/// An ALB takes a withdrawn node out, takes it back, and takes it out again within this time.
+const ALB_CYCLE: Duration = Duration::from_secs(7 * 60);
+
+pub(super) struct Column {
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    pub(super) site: Site,
+    pub(super) mode: Mode,
+}
+
+#[rustfmt::skip]
+pub(super) const COLUMNS: [Column; 4] = [
+    Column { name: "all-to-all", title: "library, `all-to-all`", site: Site::Library, mode: Mode::AllToAll },
+    Column { name: "primary-backup", title: "library, `primary-backup`", site: Site::Library, mode: Mode::PrimaryBackup },
+    Column { name: "port", title: "Redis port", site: Site::Port, mode: Mode::AllToAll },
+    Column { name: "port-refuse", title: "Redis port, `\"refuse\"`", site: Site::RefusingPort, mode: Mode::AllToAll },
+];
+
+pub(super) struct Row {
+    pub(super) name: &'static str,
+    pub(super) group: &'static str,
+    pub(super) title: &'static str,
+    /// `"refuse"` needs three nodes at least.
+    has_two_nodes: bool,
+    pub(super) tell: fn(&Cluster) -> Result<Report>,
+}
+
+const ROUTINE: &str = "Routine";
+const MACHINES: &str = "Machines";
+const CUT_OFF: &str = "One of three is cut off";
+const TWO_NODES: &str = "Two nodes";
+
+pub(super) const ROWS: [Row; 15] = [
+    Row {
+        name: "deploy",
+        group: ROUTINE,
+        title: "a rolling deploy",
+        has_two_nodes: false,
+        tell: stories::rolling_deploy,
+    },
+    Row {
+        name: "scale-in",
+        group: ROUTINE,
+        title: "five nodes become two",
+        has_two_nodes: true,
+        tell: stories::five_become_two,
+    },
+    Row {
+        name: "full-stop",
+        group: ROUTINE,
+        title: "all restart at once, with persistence",
+        has_two_nodes: false,
+        tell: stories::full_stop,
+    },
+    Row {
+        name: "crash",
+        group: MACHINES,
+        title: "one of three crashes and returns",
+        has_two_nodes: false,
+        tell: |cluster| stories::crash_and_return(cluster, 3),
+    },
+    Row {
+        name: "two-down",
+        group: MACHINES,
+        title: "two of three crash and stay down",
+        has_two_nodes: false,
+        tell: |cluster| stories::two_of_three_vanish(cluster, Duration::ZERO, LONG),
+    },
+    Row {
+        name: "short-hang",
+        group: MACHINES,
+        title: "one hangs for 30 s",
+        has_two_nodes: false,
+        tell: |cluster| stories::one_of_three_hangs(cluster, 30 * SECOND),
+    },
+    Row {
+        name: "long-hang",
+        group: MACHINES,
+        title: "one hangs for minutes",
+        has_two_nodes: false,
+        tell: |cluster| stories::one_of_three_hangs(cluster, LONG),
+    },
+    Row {
+        name: "cut-haproxy",
+        group: CUT_OFF,
+        title: "behind HAProxy's checks",
+        has_two_nodes: false,
+        tell: |cluster| cut_one_off(cluster, 3, Routing::Healthy, LONG),
+    },
+    Row {
+        name: "cut-alb",
+        group: CUT_OFF,
+        title: "behind an ALB's checks, for 7 minutes",
+        has_two_nodes: false,
+        tell: |cluster| cut_one_off(cluster, 3, Routing::SlowChecks, ALB_CYCLE),
+    },
+    Row {
+        name: "cut-unchecked",
+        group: CUT_OFF,
+        title: "without checks",
+        has_two_nodes: false,
+        tell: |cluster| cut_one_off(cluster, 3, Routing::Unchecked, LONG),
+    },
+    Row {
+        name: "cut-sticky",
+        group: CUT_OFF,
+        title: "behind sticky routing",
+        has_two_nodes: false,
+        tell: |cluster| cut_one_off(cluster, 3, Routing::Sticky, LONG),
+    },
+    Row {
+        name: "two-crash",
+        group: TWO_NODES,
+        title: "one crashes",
+        has_two_nodes: true,
+        tell: |cluster| stories::crash_and_return(cluster, 2),
+    },
+    Row {
+        name: "two-cut",
+        group: TWO_NODES,
+        title: "they are cut apart",
+        has_two_nodes: true,
+        tell: |cluster| cut_one_off(cluster, 2, Routing::Healthy, LONG),
+    },
+    Row {
+        name: "two-stop",
+        group: TWO_NODES,
+        title: "one stops while it is cut off",
+        has_two_nodes: true,
+        tell: stories::stop_behind_a_cut,
+    },
+    Row {
+        name: "mistyped-seed",
+        group: "A slip",
+        title: "a rollout with a mistyped seed",
+        has_two_nodes: false,
+        tell: |cluster| Ok(stories::mistyped_seed(cluster, 3)?.0),
+    },
+];
+
+/// One story on one site.
+#[derive(Clone, Copy)]
+pub(super) struct Cell {
+    pub(super) row: &'static Row,
+    pub(super) column: &'static Column,
+}
+
+impl Cell {
+    /// All whose settings allow their story, row by row.
+    pub(super) fn all() -> Vec<Self> {
+        let mut cells = Vec::new();
+        for row in &ROWS {
+            for column in &COLUMNS {
+                if !(row.has_two_nodes && column.site == Site::RefusingPort) {
+                    cells.push(Self { row, column });
+                }
+            }
+        }
+        cells
+    }
+
+    pub(super) fn name(self) -> String {
+        format!("{}/{}", self.row.name, self.column.name)
+    }
+}
+
+fn cut_one_off(
+    cluster: &Cluster,
+    count: usize,
+    routing: Routing,
+    length: Duration,
+) -> Result<Report> {
+    let nodes = stories::form(cluster, count)?;
+    stories::cut_off(cluster, &nodes[..1], Traffic { routing, ..TRAFFIC }, length)
+}

@@ -1,0 +1,209 @@
+//! Faults that the browsers of the crowd live through, on nodes with the default settings.
+//!
+//! A story asserts nothing about its cost. The scenarios `split…` limit the figures of some stories,
+//! and `costs` records those of all.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use test_support::wait::wait_for_within;
+
+use crate::cluster::{Cluster, End, HEALS_WITHIN, Isolation, Site};
+use crate::crowd::{self, Balancer, Report, Routing, Traffic};
+use crate::scenario::{SECOND, shuffled};
+
+pub(crate) const TRAFFIC: Traffic =
+    Traffic { users: 150, login_interval: SECOND, write_percent: 10, routing: Routing::Healthy };
+
+/// The default of `cluster.return_within`.
+pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(120);
+
+/// The nodes give each other up, and a withdrawn node returns once and outlasts its probation.
+pub(crate) const LONG: Duration = Duration::from_secs(180);
+
+/// A rollout goes on once a new node has been ready for this long.
+const MIN_READY: Duration = Duration::from_secs(20);
+
+/// Starts a healthy cluster, and returns its nodes in a random order.
+pub(crate) fn form(cluster: &Cluster, count: usize) -> Result<Vec<usize>> {
+    cluster.set("cluster.return_within", format!("{RETURN_WITHIN:?}"));
+    cluster.set("node.drain_grace", "7s");
+    cluster.form(count)?;
+    Ok(shuffled(0..count))
+}
+
+/// The users click from before `act` until the network is repaired, and all nodes are healthy. Then
+/// they are audited.
+pub(crate) fn with_crowd(
+    cluster: &Cluster,
+    traffic: Traffic,
+    act: impl FnOnce(&Balancer<'_>) -> Result<()>,
+) -> Result<Report> {
+    let mut repaired = Instant::now();
+    let visits = crowd::visit_during(cluster, traffic, |balancer| {
+        act(balancer)?;
+        cluster.network.cut([]);
+        cluster.await_health(HEALS_WITHIN)?;
+        repaired = Instant::now();
+        sleep(6 * SECOND);
+        Ok(())
+    })?;
+    visits.audit(cluster, repaired)
+}
+
+/// The running node that wins a tie between sides.
+pub(crate) fn oldest(cluster: &Cluster) -> Result<usize> {
+    let mut ages = Vec::new();
+    for node in cluster.running() {
+        ages.push((cluster.status(node)?.incarnation, node));
+    }
+    ages.sort_unstable();
+    Ok(ages[0].1)
+}
+
+/// Each of three nodes stops once its replacement is in the balancer.
+pub(crate) fn rolling_deploy(cluster: &Cluster) -> Result<Report> {
+    let nodes = form(cluster, 3)?;
+    with_crowd(cluster, TRAFFIC, |balancer| {
+        for (new, old) in (3..).zip(nodes) {
+            cluster.start(new)?;
+            let is_up = || balancer.up_for(new);
+            wait_for_within("the new node is ready", HEALS_WITHIN, SECOND, is_up)?;
+            cluster.end(&[old], End::Sigterm)?;
+        }
+        Ok(())
+    })
+}
+
+pub(crate) fn five_become_two(cluster: &Cluster) -> Result<Report> {
+    let nodes = form(cluster, 5)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        cluster.end(&nodes[..3], End::Sigterm)?;
+        sleep(30 * SECOND);
+        Ok(())
+    })
+}
+
+/// Three nodes with persistence stop together, and start again at once.
+pub(crate) fn full_stop(cluster: &Cluster) -> Result<Report> {
+    cluster.keep_logs();
+    let nodes = form(cluster, 3)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        sleep(30 * SECOND);
+        cluster.end(&nodes, End::Sigterm)?;
+        for node in nodes {
+            cluster.start(node)?;
+        }
+        sleep(LONG - 30 * SECOND);
+        Ok(())
+    })
+}
+
+/// One machine loses power, and boots again when the others have given it up.
+pub(crate) fn crash_and_return(cluster: &Cluster, count: usize) -> Result<Report> {
+    let node = form(cluster, count)?[0];
+    with_crowd(cluster, TRAFFIC, |_| {
+        cluster.end(&[node], End::PowerLoss)?;
+        sleep(LONG);
+        cluster.start(node)
+    })
+}
+
+/// Two of three machines lose power, the second one `gap` after the first.
+pub(crate) fn two_of_three_vanish(
+    cluster: &Cluster,
+    gap: Duration,
+    length: Duration,
+) -> Result<Report> {
+    let nodes = form(cluster, 3)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        cluster.end(&nodes[..1], End::PowerLoss)?;
+        sleep(gap);
+        cluster.end(&nodes[1..2], End::PowerLoss)?;
+        sleep(length);
+        // The audit needs a majority.
+        if cluster.site() == Site::RefusingPort {
+            cluster.start(nodes[0])?;
+            cluster.start(nodes[1])?;
+        }
+        Ok(())
+    })
+}
+
+pub(crate) fn one_of_three_hangs(cluster: &Cluster, length: Duration) -> Result<Report> {
+    let node = form(cluster, 3)?[0];
+    with_crowd(cluster, TRAFFIC, |_| {
+        cluster.note_isolation(Isolation::Pause);
+        cluster.process(node)?.machine.pause(length);
+        sleep(15 * SECOND);
+        Ok(())
+    })
+}
+
+/// These nodes of a running cluster are cut off from the others.
+pub(crate) fn cut_off(
+    cluster: &Cluster,
+    side: &[usize],
+    traffic: Traffic,
+    length: Duration,
+) -> Result<Report> {
+    with_crowd(cluster, traffic, |_| {
+        cluster.note_isolation(Isolation::Split);
+        cluster.partition(side);
+        sleep(length);
+        Ok(())
+    })
+}
+
+/// The older of two nodes loses UDP at its SIGTERM: a VPN stops first, or a network policy forgets a
+/// terminating pod.
+pub(crate) fn stop_behind_a_cut(cluster: &Cluster) -> Result<Report> {
+    form(cluster, 2)?;
+    let older = oldest(cluster)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        let began = Instant::now();
+        cluster.note_isolation(Isolation::Split);
+        cluster.partition(&[older]);
+        cluster.end(&[older], End::Sigterm)?;
+        sleep(LONG.saturating_sub(began.elapsed()));
+        Ok(())
+    })
+}
+
+/// A rollout starts nodes with a mistyped seed, until the operator takes it back. The seeds of the
+/// old nodes do not list the new ones. Also returns how many old nodes the rollout has replaced.
+pub(crate) fn mistyped_seed(cluster: &Cluster, count: usize) -> Result<(Report, usize)> {
+    cluster.set_seeds(0..count);
+    form(cluster, count)?;
+    let mut replaced = 0;
+    let report = with_crowd(cluster, TRAFFIC, |balancer| {
+        let began = Instant::now();
+        cluster.note_isolation(Isolation::Split);
+        cluster.set("cluster.seeds", ["mistyped.test:7001"]);
+        cluster.start(count)?;
+        while began.elapsed() < LONG {
+            if replaced < count && balancer.up_for(count + replaced) >= Some(MIN_READY) {
+                cluster.end(&[replaced], End::Sigterm)?;
+                replaced += 1;
+                if replaced < count {
+                    cluster.start(count + replaced)?;
+                }
+            }
+            sleep(SECOND);
+        }
+        let mut wrong = cluster.running();
+        wrong.retain(|node| *node >= count);
+        let seeds = Vec::from_iter((0..count).map(|node| cluster.address(node).to_string()));
+        cluster.set("cluster.seeds", seeds);
+        for node in 0..replaced {
+            cluster.start(node)?;
+        }
+        cluster.await_health_of(&Vec::from_iter(0..count), HEALS_WITHIN)?;
+        cluster.end(&wrong, End::Sigterm)?;
+        // These nodes had nobody to hand their data to.
+        wrong.into_iter().for_each(|node| cluster.note_loss(node));
+        Ok(())
+    })?;
+    Ok((report, replaced))
+}
