@@ -14,6 +14,9 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Copy)]
 pub(crate) enum Demand {
     Ordinary,
+    /// A long list of strings for a reply. It gets eleven sixteenths of the budget, which by default
+    /// hold 24 lists of 7 MiB and leave 16 MiB for clients with large sessions.
+    LongList,
     /// A command for very many keys. It gets only five eighths of the budget, so that many of them
     /// leave room for ordinary clients with large sessions or long pipelines.
     Bulk,
@@ -61,8 +64,9 @@ impl Share {
             used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
         } else if bytes > self.bytes {
             let limit = match demand {
-                Demand::Ordinary | Demand::Bulk if bytes <= SMALL_BYTES_MAX => *bytes_max,
+                _ if bytes <= SMALL_BYTES_MAX => *bytes_max,
                 Demand::Ordinary => bytes_max / 4 * 3,
+                Demand::LongList => bytes_max / 16 * 11,
                 Demand::Bulk => bytes_max / 8 * 5,
             };
             let grow = |used: usize| Some(used + bytes - self.bytes).filter(|used| *used <= limit);
@@ -96,6 +100,15 @@ mod tests {
         assert!(large.resize(1, Demand::Ordinary));
         drop(small);
         assert_eq!(budget.used(), STEP_BYTES);
+    }
+
+    #[test]
+    fn long_lists_leave_room_for_large_shares() {
+        let budget = Budget::new(32 * SMALL_BYTES_MAX);
+        let [mut lists, mut large] = [(); 2].map(|()| budget.share());
+        assert!(lists.resize(22 * SMALL_BYTES_MAX, Demand::LongList));
+        assert!(!large.resize(SMALL_BYTES_MAX + 1, Demand::LongList));
+        assert!(large.resize(2 * SMALL_BYTES_MAX, Demand::Ordinary));
     }
 
     #[test]

@@ -13,7 +13,9 @@ use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
 use crate::budget::{Demand, Share};
-use crate::limits::{BUFFERED_BYTES_MAX, ORDINARY_ARGUMENTS_MAX, REPLY_BYTES_MAX};
+use crate::limits::{
+    BUFFERED_BYTES_MAX, ORDINARY_ARGUMENTS_MAX, ORDINARY_LIST_BYTES_MAX, REPLY_BYTES_MAX,
+};
 use crate::pipeline::Confirmation;
 use crate::refusals::Refusal;
 use crate::scripts::ScriptError;
@@ -379,7 +381,14 @@ impl Elements {
         let copies = if is_large { 2 } else { 1 };
         let memory = copies * self.bytes + self.elements.len() * ELEMENT_BYTES;
         self.is_bulk |= is_large || self.elements.len() > ORDINARY_ARGUMENTS_MAX;
-        let has_room = self.share.resize(memory, Demand::bulk_if(self.is_bulk));
+        let demand = if self.is_bulk {
+            Demand::Bulk
+        } else if memory > ORDINARY_LIST_BYTES_MAX {
+            Demand::LongList
+        } else {
+            Demand::Ordinary
+        };
+        let has_room = self.share.resize(memory, demand);
         if has_room { Ok(()) } else { Err(Refusal::BuffersFull) }
     }
 

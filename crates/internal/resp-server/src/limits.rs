@@ -16,6 +16,9 @@ pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
 /// part of the budget. So is a command whose strings exceed [`BUFFERED_BYTES_MAX`].
 pub(crate) const ORDINARY_ARGUMENTS_MAX: usize = 1_024;
 
+/// A list of strings that takes more memory gets less of the budget than ordinary commands.
+pub(crate) const ORDINARY_LIST_BYTES_MAX: usize = 1 << 20;
+
 /// After a longer reply, the output of a connection keeps no spare capacity. Only a collection can
 /// be longer, so a pipeline of large sessions does not move its output for each of them.
 pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 2 << 20;

@@ -68,7 +68,7 @@ fn a_list_keeps_its_order_although_some_keys_are_on_other_nodes() {
 
 /// Three connections share an eighth of the usual budget, so 24 fit into all of it.
 #[test]
-fn lists_that_a_pipeline_could_hold_get_three_quarters_of_the_budget() {
+fn lists_that_a_pipeline_could_hold_get_more_of_the_budget_than_bulk_commands() {
     const REPLY_BYTES: usize = 7 << 20;
     let node = Node::alone(&[("REPLICA__RESP__BUFFERS_BYTES_MAX", "32MiB")]);
     for names in [7, 1_000] {
