@@ -109,9 +109,13 @@ async fn a_streamed_page_keeps_its_user_signed_in_as_a_handler_does() {
 #[tokio::test]
 async fn a_slow_body_counts_once_while_it_streams() {
     let node = Replica::local().await.unwrap();
-    let app = page(&node, async |request: Request| {
-        let user = streamed(request, user_of).into_data_stream();
-        Body::from_stream(user.chain(stream::pending()))
+    let (taken, of_body) = std::sync::mpsc::channel();
+    let app = page(&node, async move |request: Request| {
+        let user = streamed(request, move |session| {
+            taken.send(session.clone()).unwrap();
+            user_of(session)
+        });
+        Body::from_stream(user.into_data_stream().chain(stream::pending()))
     });
     let session = signed_in(&node, "ada").await;
     let cookie =
@@ -127,10 +131,11 @@ async fn a_slow_body_counts_once_while_it_streams() {
     };
     tokio::time::timeout(MINUTE, counted).await.expect("the use is recorded");
     node.advance_clock(20 * MINUTE);
+    of_body.recv().unwrap().save().await.unwrap();
     drop(body);
     assert!(reopen(&node, &session).await.is_signed_in());
     node.advance_clock(20 * MINUTE);
-    assert!(!reopen(&node, &session).await.is_signed_in(), "the end of the body has counted again");
+    assert!(!reopen(&node, &session).await.is_signed_in(), "the body has counted again");
 }
 
 #[tokio::test]

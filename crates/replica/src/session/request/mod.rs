@@ -152,6 +152,8 @@ impl ClientSession {
         let was_deferred = std::mem::take(&mut self.session.working().options.defers_use);
         if was_deferred {
             self.touch();
+            // A stream may reload its session with `save` for as long as its tab is open.
+            self.session.do_not_prolong();
         }
     }
 
