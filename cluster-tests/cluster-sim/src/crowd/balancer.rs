@@ -97,6 +97,11 @@ impl<'a> Balancer<'a> {
         backends.keys().copied().filter(|node| backends[node].up_since.is_some()).collect()
     }
 
+    /// The nodes that have withdrawn so far, even if they have returned.
+    pub(crate) fn withdrawn_nodes(&self) -> BTreeSet<usize> {
+        self.readiness.lock().withdrawn.clone()
+    }
+
     pub(super) fn into_readiness(self) -> Readiness {
         self.readiness.into_inner()
     }

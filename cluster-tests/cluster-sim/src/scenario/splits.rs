@@ -88,6 +88,9 @@ pub(super) fn one_cut_after_another(cluster: &Cluster) -> Result<()> {
         sleep(SECOND + (2 * SECOND).mul_f64(fastrand::f64()));
         cluster.network.cut(both);
         sleep(2 * WITHDRAWS_WITHIN);
+        ensure!(balancer.withdrawn_nodes().len() >= 2, "{:?}", cluster.healths());
+        // A node that has withdrawn for a single node returns after 15 s, and must withdraw again.
+        sleep(15 * SECOND + WITHDRAWS_WITHIN);
         ensure!(balancer.up_nodes().len() == 1, "{:?}", cluster.healths());
         Ok(())
     })?;
