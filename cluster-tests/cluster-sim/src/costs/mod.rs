@@ -15,8 +15,12 @@ use self::table::Cell;
 use crate::campaign::on_all_cores;
 use crate::run::simulate;
 
-/// A record is the mean of this many runs, and so is the repetition of a figure that looks worse.
-const RUNS_PER_MEAN: u64 = 4;
+/// A record is the mean of this many runs.
+const RECORDED_RUNS: u64 = 4;
+
+/// A figure that looks worse is measured again, as the mean of this many runs. The writes that a hang
+/// costs vary by half from run to run.
+const REPEATED_RUNS: u64 = 8;
 
 /// Begins the line in which a single run prints its figures.
 const FIGURES: &str = "figures";
@@ -48,7 +52,7 @@ pub(crate) fn main(arguments: Arguments) -> Result<()> {
     }
     let mut recorded = Record::read()?;
     if record {
-        recorded.0.extend(measure(&cells, from, RUNS_PER_MEAN)?.0);
+        recorded.0.extend(measure(&cells, from, RECORDED_RUNS)?.0);
         print!("{}", recorded.table());
         return recorded.write();
     }
@@ -65,7 +69,7 @@ pub(crate) fn main(arguments: Arguments) -> Result<()> {
     if !suspects.is_empty() {
         println!("repeating {} runs from seed {fresh}, because they look worse", suspects.len());
     }
-    let repeated = measure(&suspects, fresh, RUNS_PER_MEAN)?;
+    let repeated = measure(&suspects, fresh, REPEATED_RUNS)?;
     let mut worse = 0;
     for cell in suspects {
         for line in worse_figures(cell, &repeated, &recorded)? {
