@@ -58,6 +58,7 @@ pub(super) const JOBS: &[Job] = &[
         ("rules-off", "cargo x cluster-sim --mutants"),
         ("storms", "cargo x cluster-sim storm --from 1 --seeds 5"),
         ("key-storms", "cargo x cluster-sim keys-storm --from 1 --seeds 10"),
+        ("costs", "cargo x cluster-sim costs"),
         // One kind of storm that notices a missing rule is enough.
         ("mutants", "cargo x mutants --each 1"),
         ("explore", "cargo x explore --depth 4"),
@@ -96,6 +97,7 @@ pub(super) const JOBS: &[Job] = &[
         ("key-storms-long", "cargo x cluster-sim keys-storm --seeds 300"),
         ("misconfigurations", "cargo x cluster-sim misconfigurations --seeds 300"),
         ("deployments", "cargo x cluster-sim deployments --seeds 300"),
+        ("costs-long", "first=$(date +%s); echo \"seed $first\"; cargo x cluster-sim costs --from \"$first\""),
         // The scenarios that draw their events, on seeds that no earlier run has had.
         ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \
             cargo x cluster-sim --from \"$first\" --seeds 100 storm keys-storm misconfigurations \
@@ -114,5 +116,6 @@ pub(super) const JOBS: &[Job] = &[
         ("platforms", "cargo x platforms"),
         ("compose-long", "cargo x compose test --full"),
         ("embed-long", "cargo x embed --long"),
+        ("embed-frameworks", "cargo x embed --frameworks"),
     ] },
 ];
