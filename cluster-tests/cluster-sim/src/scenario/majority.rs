@@ -5,12 +5,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use replica::Status;
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::program::node_name;
 
-use super::{SECOND, in_turn, one_of, shuffled, up_to};
+use super::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::port::{Answer, Request};
 use crate::users::Users;
@@ -249,7 +248,11 @@ pub(super) fn changing_sides(cluster: &Cluster) -> Result<()> {
         let side = shuffled(nodes.clone()).split_off(fastrand::usize(1..=nodes.len()));
         cluster.partition(&side);
         sleep(REFUSES_WITHIN + up_to(RETURN_WITHIN));
-        expect_one_writing_side(cluster, &side)?;
+        let mut writers = cluster.running();
+        writers.retain(|&node| accepts_logins(cluster, node));
+        let on_side = writers.iter().filter(|node| side.contains(node)).count();
+        let names = Vec::from_iter(writers.into_iter().map(node_name));
+        ensure!(on_side == 0 || on_side == names.len(), "both sides accept writes: {names:?}");
     }
     cluster.partition(&[]);
     for node in nodes {
@@ -258,83 +261,6 @@ pub(super) fn changing_sides(cluster: &Cluster) -> Result<()> {
         }
     }
     cluster.await_health(HEALS_WITHIN)
-}
-
-/// Two of five nodes are cut off. A third one moves to their side, just before the only voter removes
-/// the two.
-// Tests rule majorities-overlap (V18).
-pub(super) fn removals_go_unheard(cluster: &Cluster) -> Result<()> {
-    let nodes = form_with_voters(cluster, 5, 1)?;
-    cluster.partition(&nodes[3..]);
-    let has_two_suspects =
-        |it: &Status| it.peers.iter().filter(|peer| !peer.reachable).count() == 2;
-    cluster.await_status(nodes[0], "two members do not answer", has_two_suspects)?;
-    sleep(SECOND);
-    cluster.partition(&nodes[2..]);
-    expect_only_writers(cluster, &nodes[2..])
-}
-
-/// Three of five nodes recover. One of them then moves to the side of the other two, whose view still
-/// lists it.
-// Tests rule majorities-overlap (V18).
-pub(super) fn member_changes_sides(cluster: &Cluster) -> Result<()> {
-    let mut stale = form_with_voters(cluster, 5, 1)?;
-    let mut majority = stale.split_off(2);
-    cluster.partition(&stale);
-    cluster.await_health_of(&majority, HEALS_WITHIN)?;
-    let leader = cluster.status(majority[0])?.leader;
-    majority.sort_by_key(|&node| Some(node_name(node)) != leader);
-    majority.pop();
-    cluster.partition(&majority);
-    expect_only_writers(cluster, &majority)
-}
-
-/// This side accepts writes, and the other one never does. Then the cut ends, and the cluster heals.
-fn expect_only_writers(cluster: &Cluster, side: &[usize]) -> Result<()> {
-    sleep(REFUSES_WITHIN);
-    let until = Instant::now() + 2 * RETURN_WITHIN;
-    while Instant::now() < until {
-        expect_one_writing_side(cluster, side)?;
-        sleep(2 * SECOND);
-    }
-    ensure!(accepts_logins(cluster, side[0]), "the majority accepts no login");
-    cluster.partition(&[]);
-    cluster.await_health(HEALS_WITHIN)
-}
-
-/// The leader keeps its quorum of voters, while half of the members are replaced under new names, or
-/// most of them restart under their own. The cluster heals.
-// Tests rule majorities-overlap (V18).
-pub(super) fn replaced_beside_the_leader(cluster: &Cluster) -> Result<()> {
-    let (count, voters) = in_turn(cluster, &[(4, 3), (3, 1), (2, 1), (7, 5), (6, 5)]);
-    let crashed = form_with_voters(cluster, count, voters)?.split_off(count / 2);
-    cluster.end(&crashed, End::Sigkill)?;
-    sleep(up_to(RETURN_WITHIN));
-    for &node in &crashed {
-        cluster.host(node, |host| host.renames = u8::from(2 * crashed.len() == count));
-        cluster.start(node)?;
-    }
-    cluster.await_health(2 * HEALS_WITHIN)
-}
-
-/// Returns the leader, then the other voters, then the rest.
-fn form_with_voters(cluster: &Cluster, count: usize, voters: usize) -> Result<Vec<usize>> {
-    cluster.set("cluster.voters", voters);
-    let mut nodes = form(cluster, count)?;
-    let status =
-        cluster.await_status(0, "the voters are chosen", |it| it.voters.len() == voters)?;
-    let leader = cluster.leader()?;
-    nodes.sort_by_key(|&node| (node != leader, !status.voters.contains(&node_name(node))));
-    Ok(nodes)
-}
-
-fn expect_one_writing_side(cluster: &Cluster, side: &[usize]) -> Result<()> {
-    let mut writers = cluster.running();
-    writers.retain(|&node| accepts_logins(cluster, node));
-    let on_side = writers.iter().filter(|node| side.contains(node)).count();
-    let names = Vec::from_iter(writers.into_iter().map(node_name));
-    ensure!(on_side == 0 || on_side == names.len(), "both sides accept writes: {names:?}");
-    Ok(())
 }
 
 fn accepts_logins(cluster: &Cluster, node: usize) -> bool {

@@ -24,10 +24,8 @@ impl FormerMembers {
         self.set(known, count.max(self.0), output);
     }
 
-    /// True if the members that know this generation are a majority of the former members. The
-    /// others may still count by the old view.
-    // Rule majorities-overlap (V18).
-    pub(crate) fn are_replaced(&self, known: &Knowledge) -> bool {
-        2 * known.informed_members(0).len() > self.0
+    /// True if a view of this size is a majority of the former members.
+    pub(crate) const fn are_replaced_by(&self, members: usize) -> bool {
+        2 * members > self.0
     }
 }

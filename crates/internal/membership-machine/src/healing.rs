@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::{Member, MemberName, View};
 
-use crate::clusters::{ClusterStep, RECOVER_AFTER_MS, Surroundings};
+use crate::clusters::{ClusterStep, Surroundings};
 use crate::inputs::{Stage, TICK, millis};
 use crate::knowledge::{Knowledge, speaks_version_of};
 use crate::new_group::{NewGroup, Origin};
@@ -17,8 +17,6 @@ pub(crate) struct Healing {
     stuck_ms: u64,
     /// Time with a leader of a higher generation in reach.
     outranked_ms: u64,
-    /// Time for which a node of a higher generation has agreed that the nodes in reach are a majority.
-    agreed_ms: u64,
 }
 
 impl Healing {
@@ -33,14 +31,11 @@ impl Healing {
         let count = |ms: u64, holds| if holds { ms + millis(TICK) } else { 0 };
         self.stuck_ms = count(self.stuck_ms, is_stuck);
         self.outranked_ms = count(self.outranked_ms, is_outranked);
-        let is_agreed = known.is_majority_agreed() && reaches_higher_generation(known);
-        self.agreed_ms = count(self.agreed_ms, is_agreed);
     }
 
     pub(crate) const fn handle_new_group(&mut self) {
         self.stuck_ms = 0;
         self.outranked_ms = 0;
-        self.agreed_ms = 0;
     }
 
     /// Only a leader can have removed this process. The link to it may be the next to come up.
@@ -108,9 +103,6 @@ impl Healing {
             outranked_ms: self.outranked_ms,
             needs_majority: known.needs_majority(),
             has_founding_majority: known.is_majority_agreed()
-                // For some seconds, a node that has just changed sides still counts its former peers.
-                // Rule majorities-overlap (V18).
-                && (self.agreed_ms >= RECOVER_AFTER_MS || !reaches_higher_generation(known))
                 && (!needs_every_member || known.cluster.members().iter().all(is_back)),
             reached,
         }
@@ -139,10 +131,6 @@ pub(crate) fn with_new_address(known: &Knowledge, view: &View, address: &str) ->
     }
     let survivors = known.listed_incarnation().into_iter().collect();
     NewGroup { highest: highest_index(known), origin: Origin::Recovery { view, survivors } }
-}
-
-fn reaches_higher_generation(known: &Knowledge) -> bool {
-    known.reached_nodes().values().any(|node| node.generation > known.cluster.generation())
 }
 
 /// True if this node or a peer knows a snapshot above this node's Raft log: one of a generation that

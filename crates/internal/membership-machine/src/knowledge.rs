@@ -156,18 +156,6 @@ impl Knowledge {
         self.observed.connections.iter().filter_map(reached).collect()
     }
 
-    /// The members that have said that they know this epoch of the known group, and this node if it
-    /// is a member.
-    pub(crate) fn informed_members(&self, epoch: u64) -> Vec<&MemberName> {
-        let is_informed = |name: &&MemberName| {
-            let seen = self.peers.status(name).and_then(|status| status.seen);
-            **name == self.local.name
-                || seen
-                    .is_some_and(|it| Some(it.group) == self.cluster.group() && it.epoch >= epoch)
-        };
-        self.cluster.members().iter().map(|member| &member.name).filter(is_informed).collect()
-    }
-
     pub(crate) const fn needs_majority(&self) -> bool {
         self.settings.needs_majority
     }

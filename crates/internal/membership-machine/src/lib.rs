@@ -33,7 +33,6 @@
 //!  shard_view          the view of the shards          departure         drain, leave, exit
 //!  member_record       the members before the start    leader            remove, choose voters
 //!  missing_nodes       who should be a member          other_clusters    sessions elsewhere
-//!                                                      member_lists      which changes must wait
 //!                                                      restore           sessions in logs
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
@@ -59,7 +58,6 @@ mod knowledge;
 mod known_cluster;
 mod leader;
 mod machine;
-mod member_lists;
 mod member_record;
 mod message;
 mod missing_nodes;
@@ -92,7 +90,6 @@ pub use inputs::{
 pub use joining::too_little_memory;
 pub use knowledge::Route;
 pub use machine::MembershipMachine;
-pub use member_lists::MemberLists;
 pub use member_record::{LastCluster, MemberRecord};
 pub use message::{
     ClusterSnapshot, MembershipMessage, NodeStatus, Retired, SnapshotVersion, VoterGroup,

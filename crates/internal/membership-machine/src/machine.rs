@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::persistence::{ListId, LogReport};
 use protocol::wire::WIRE_VERSION;
-use protocol::{Member, MemberName, next_heartbeat_after};
+use protocol::{MemberName, next_heartbeat_after};
 use session::{Incarnation, Time};
 
 use crate::admission::Admission;
@@ -21,7 +21,6 @@ use crate::joining::Joining;
 use crate::knowledge::{Knowledge, Route};
 use crate::known_cluster::is_plausible;
 use crate::leader::Leader;
-use crate::member_lists::MemberLists;
 use crate::member_record::MemberRecord;
 use crate::message::{ClusterSnapshot, MembershipMessage, NodeStatus, VoterGroup};
 use crate::other_clusters::OtherClusters;
@@ -55,7 +54,6 @@ pub struct MembershipMachine {
     founding: Founding,
     healing: Healing,
     former_members: FormerMembers,
-    member_lists: MemberLists,
     joining: Joining,
     admission: Admission,
     departure: Departure,
@@ -78,7 +76,6 @@ impl MembershipMachine {
             founding: Founding::default(),
             healing: Healing::default(),
             former_members: FormerMembers::default(),
-            member_lists: MemberLists::default(),
             joining: Joining::default(),
             admission: Admission::default(),
             departure: Departure::default(),
@@ -122,24 +119,6 @@ impl MembershipMachine {
     /// The sender of a request to this node's voter; `None` if it is not connected.
     pub fn request_sender(&self, peer: MemberName) -> Option<RequestSender> {
         self.leader.request_sender(&self.known, peer)
-    }
-
-    /// What limits the next change of the members; `None` unless the cluster needs a majority. Ask
-    /// this after [`choose_cluster`](Self::choose_cluster).
-    pub fn member_lists(&self) -> Option<&MemberLists> {
-        self.known.needs_majority().then_some(&self.member_lists)
-    }
-
-    /// The members in the view of the shards that have moved to a later generation. They may answer,
-    /// but they count for the majority of that generation.
-    // Rule majorities-overlap (V18).
-    pub fn moved_members(&self) -> BTreeSet<Incarnation> {
-        let Some(view) = self.known.shard_view.get() else { return BTreeSet::new() };
-        let has_moved = |member: &&Member| {
-            let peer = self.known.peers.get(&member.name);
-            peer.is_some_and(|peer| peer.generation() > Some(view.generation))
-        };
-        view.members.iter().filter(has_moved).filter_map(|member| member.incarnation).collect()
     }
 
     /// How far the sessions are back from the logs in reach.
@@ -312,16 +291,13 @@ impl MembershipMachine {
         }
         self.output.push(Action::PassViewOn(view.clone()));
         let incarnation = self.known.listed_incarnation();
-        let has_left = self.known.is_stopping() && self.known.is_member() && incarnation.is_none();
-        if has_left
-            && self.former_members.count() == 0
-            && let Some(last) =
-                self.known.record.update_after_leaving(&view, &self.known.local.name)
-        {
-            self.output.push(Action::Record(last));
+        if incarnation.is_some() && self.former_members.are_replaced_by(view.members.len()) {
+            self.former_members.set(&self.known, 0, &mut self.output);
+            if let Some(last) = self.known.record.update(&view) {
+                self.output.push(Action::Record(last));
+            }
         }
         self.known.shard_view.replace(view, incarnation);
-        self.replace_former_members();
     }
 
     /// A proposal has ended.
@@ -392,7 +368,6 @@ impl MembershipMachine {
             return Err(refusal);
         }
         self.former_members.set(&self.known, 0, &mut self.output);
-        self.member_lists = MemberLists::default();
         Ok(self.recover())
     }
 
@@ -400,10 +375,6 @@ impl MembershipMachine {
     /// shards up to the known snapshot. `is_name_in_use` says whether the other nodes refuse this
     /// process, because another one has its name.
     pub fn choose_cluster(&mut self, is_name_in_use: impl Fn() -> bool) {
-        if self.former_members.count() > 0 {
-            self.replace_former_members();
-        }
-        self.member_lists.review(&self.known, self.former_members.count());
         let known = &self.known;
         let mut step = self.healing.decide(known, self.leader.blocked_ms(known), &is_name_in_use);
         if step == ClusterStep::Stay && known.cluster.view().is_none() {
@@ -424,7 +395,6 @@ impl MembershipMachine {
                 let members = known.cluster.members().len();
                 let in_reach = 1 + known.reached_nodes().len();
                 self.former_members.raise(known, members, &mut self.output);
-                self.member_lists.handle_recovery();
                 let survivors = self.recover();
                 // Survivors with different views may recover at once, and share the restarted
                 // nodes. Only one of them can get most of all nodes.
@@ -497,9 +467,6 @@ impl MembershipMachine {
             self.healing.handle_new_group();
         }
         self.leader.handle_view(&snapshot.view, known.now());
-        if known.needs_majority() {
-            self.member_lists.handle_view(known, &snapshot.view);
-        }
         self.discovery.handle_view(&snapshot.view, &snapshot.voters);
         if let Some(before) = known.cluster.view() {
             known.missing.handle_view(
@@ -529,22 +496,6 @@ impl MembershipMachine {
         }
     }
 
-    /// Counts by the view of the shards alone and records its members, if that view may replace the
-    /// former members.
-    fn replace_former_members(&mut self) {
-        let known = &mut self.known;
-        if !known.is_member()
-            || !known.shard_view.is_current()
-            || !self.former_members.are_replaced(known)
-        {
-            return;
-        }
-        self.former_members.set(known, 0, &mut self.output);
-        if let Some(last) = known.shard_view.get().and_then(|view| known.record.update(view)) {
-            self.output.push(Action::Record(last));
-        }
-    }
-
     fn stay(&mut self) {
         self.restart_outdated_voter();
         self.log_view();
@@ -560,7 +511,6 @@ impl MembershipMachine {
 
     fn found(&mut self) {
         let group = without_members(&self.known);
-        self.member_lists = MemberLists::default();
         self.founding.handle_founding(&self.known);
         self.leader.handle_founding(&self.known);
         self.output.push(Action::FoundGroup(Box::new(group)));
@@ -588,7 +538,6 @@ impl MembershipMachine {
         let leader = peers.leaders(snapshot.group).find_map(|name| peers.status(name));
         let count = leader.map_or(0, |status| status.former_members);
         self.former_members.set(&self.known, count, &mut self.output);
-        self.member_lists = MemberLists::default();
         self.output.push(Action::StartVoter(snapshot.group));
         self.adopt(snapshot);
     }

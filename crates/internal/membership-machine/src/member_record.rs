@@ -37,23 +37,7 @@ pub struct MemberRecord {
 impl MemberRecord {
     /// Records a view in which this node is a member. Returns what must be written, if anything.
     pub fn update(&mut self, view: &View) -> Option<LastCluster> {
-        self.replace(LastCluster::of(view))
-    }
-
-    /// The same for the view after this node has left. So nodes that leave together do not remember
-    /// each other as a majority.
-    // Rule majorities-overlap (V18).
-    pub(crate) fn update_after_leaving(
-        &mut self,
-        view: &View,
-        own: &MemberName,
-    ) -> Option<LastCluster> {
-        let mut new = LastCluster::of(view);
-        new.members.insert(own.clone());
-        self.replace(new)
-    }
-
-    fn replace(&mut self, new: LastCluster) -> Option<LastCluster> {
+        let new = LastCluster::of(view);
         if !self.is_kept || self.last.as_ref() == Some(&new) {
             return None;
         }

@@ -2,16 +2,13 @@
 //!
 //! This does not use Raft: it counts the members of this node's view that answer. After a network
 //! partition, at most one side has a majority. Exactly half is not a majority, so the two halves of
-//! an even number of members never both accept writes. Rule V18 deals with sides that have different
-//! views.
+//! an even number of members never both accept writes.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::UnavailableReason;
-use session::Incarnation;
 use tokio::time::Instant;
 
 use crate::config::WithoutMajority;
@@ -53,18 +50,11 @@ pub(crate) struct Majority {
     /// The size of the cluster that a new generation replaces, until most of that number have
     /// joined; otherwise 0. The first member of a generation is not a majority of one.
     former_members: AtomicUsize,
-    /// The members that have moved to a later generation.
-    moved_members: Mutex<BTreeSet<Incarnation>>,
 }
 
 impl Majority {
     pub(crate) const fn new(choice: WithoutMajority) -> Self {
-        Self {
-            choice,
-            lost: Mutex::new(None),
-            former_members: AtomicUsize::new(0),
-            moved_members: Mutex::new(BTreeSet::new()),
-        }
+        Self { choice, lost: Mutex::new(None), former_members: AtomicUsize::new(0) }
     }
 
     pub(crate) fn former_members(&self) -> usize {
@@ -74,16 +64,6 @@ impl Majority {
     /// Counts this number of members until the view has a majority of them.
     pub(crate) fn require_majority_of(&self, members: usize) {
         self.former_members.store(members, Ordering::Relaxed);
-    }
-
-    pub(crate) fn note_moved_members(&self, members: BTreeSet<Incarnation>) {
-        *self.moved_members.lock() = members;
-    }
-
-    /// How many of these members count for the majority of this generation.
-    // Rule majorities-overlap (V18).
-    pub(crate) fn count_unmoved(&self, members: &BTreeSet<Incarnation>) -> usize {
-        members.difference(&self.moved_members.lock()).count()
     }
 
     /// True if this node is to refuse writes without a majority.

@@ -3,7 +3,6 @@
 mod false_snapshots;
 mod founding;
 mod idle;
-mod majorities;
 mod missing;
 pub(crate) mod node;
 

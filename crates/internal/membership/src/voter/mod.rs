@@ -3,7 +3,6 @@
 
 pub(crate) mod access;
 mod machine;
-mod member_changes;
 pub(crate) mod network;
 pub(crate) mod requests;
 #[cfg(test)]
@@ -17,8 +16,8 @@ use std::time::Duration;
 
 use membership_machine::voters::VoterChange;
 use membership_machine::{
-    ClusterSnapshot, MemberLists, ProposeError, RaftGroup, RaftId, RaftStatus, SnapshotVersion,
-    VoterStatus, millis,
+    ClusterSnapshot, ProposeError, RaftGroup, RaftId, RaftStatus, SnapshotVersion, VoterStatus,
+    millis,
 };
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
@@ -139,14 +138,6 @@ impl Voter {
     pub fn observe(&self, cluster_snapshot: &ClusterSnapshot) {
         if cluster_snapshot.group == self.shared.group {
             self.shared.note_announced_voters(cluster_snapshot);
-        }
-    }
-
-    /// From now on, this voter proposes a change of the members only when these lists allow it.
-    pub fn limit_changes(&self, lists: &MemberLists) {
-        let known = &self.shared.member_changes.lists;
-        if known.borrow().as_ref() != Some(lists) {
-            known.send_replace(Some(lists.clone()));
         }
     }
 
@@ -321,14 +312,6 @@ impl VoterShared {
         if !is_leader || self.has_lost_quorum() {
             return ProposalResult::NotLeader;
         }
-        let _turn = if self.must_await_turn(&command) {
-            let Some(turn) = self.await_turn(&command, deadline).await else {
-                return ProposalResult::NotLeader;
-            };
-            Some(turn)
-        } else {
-            None
-        };
         let write = self.muting.during(self.raft.client_write(command));
         let written = tokio::time::timeout_at(deadline, write).await;
         let Ok(result) = written else { return ProposalResult::Unknown };

@@ -19,7 +19,6 @@ use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::voter::access::DenialLog;
 use crate::voter::machine::StateMachine;
-use crate::voter::member_changes::MemberChanges;
 use crate::voter::network::VoterClients;
 use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
 
@@ -65,7 +64,6 @@ pub(crate) struct VoterShared {
     announced: Mutex<Option<AnnouncedVoters>>,
     /// Recently denied requests.
     pub(crate) denials: Mutex<DenialLog>,
-    pub(super) member_changes: MemberChanges,
 }
 
 impl VoterShared {
@@ -100,7 +98,6 @@ impl VoterShared {
             decision: Mutex::default(),
             announced: Mutex::new(None),
             denials: Mutex::default(),
-            member_changes: MemberChanges::default(),
         })
     }
 

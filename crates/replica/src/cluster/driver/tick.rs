@@ -87,7 +87,7 @@ impl Driver {
             // A process that is not a member accepts no writes anyway.
             let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
             let members = cluster.view.members.len().max(self.majority.former_members());
-            let reached = self.majority.count_unmoved(&cluster.reached_members(own));
+            let reached = cluster.reached_members(own).len();
             if reached < members {
                 let incarnations =
                     cluster.view.members.iter().filter_map(|m| m.incarnation).collect();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use membership::{ProposalClient, RaftSettings, RaftStore, Voter, VoterResponse};
 use membership_machine::voters::VoterChange;
 use membership_machine::{
-    ClusterSnapshot, LocalVoter, MemberLists, MembershipMessage, ProposeError, RequestSender,
-    Route, SnapshotVersion,
+    ClusterSnapshot, LocalVoter, MembershipMessage, ProposeError, RequestSender, Route,
+    SnapshotVersion,
 };
 use protocol::{MembershipCommand, View};
 use tokio::sync::watch;
@@ -55,11 +55,9 @@ impl LocalRaft {
 
     /// Shows the voter the known snapshot. If it was replaced while it was away, it learns of that
     /// in no other way.
-    pub(super) fn observe(&self, known: &ClusterSnapshot, lists: Option<&MemberLists>) {
-        let Some(voter) = &self.voter else { return };
-        voter.observe(known);
-        if let Some(lists) = lists {
-            voter.limit_changes(lists);
+    pub(super) fn observe(&self, known: &ClusterSnapshot) {
+        if let Some(voter) = &self.voter {
+            voter.observe(known);
         }
     }
 

@@ -163,7 +163,7 @@ impl MembershipTask {
         self.machine.choose_cluster(|| name_in_use(&endpoint.status()).is_some());
         self.carry_out_actions().await;
         if let Some(snapshot) = self.machine.snapshot() {
-            self.raft.observe(snapshot, self.machine.member_lists());
+            self.raft.observe(snapshot);
         }
 
         self.review_log().await;
@@ -179,9 +179,6 @@ impl MembershipTask {
         });
         self.progress.send_replace(progress);
         self.driver.expect_nodes(self.machine.expected_nodes());
-        if self.driver.majority.is_required() {
-            self.driver.majority.note_moved_members(self.machine.moved_members());
-        }
 
         // Rule idle-nodes-skip-ticks (D18).
         let idle_until = self.machine.idle_until();
