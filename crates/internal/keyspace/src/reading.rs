@@ -18,6 +18,8 @@ use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
 pub(crate) struct FoundRecords {
     pub(crate) records: Vec<Record>,
     pub(crate) may_lack: bool,
+    /// When this node has asked others for them; `None` for its own records.
+    pub(crate) asked: Option<Time>,
 }
 
 /// The state of a key in this cluster.
@@ -46,7 +48,7 @@ impl FoundRecords {
                 records.extend(Record::new(id, data.clone()));
             }
         }
-        Self { records, may_lack: local.may_lack() }
+        Self { records, may_lack: local.may_lack(), asked: None }
     }
 
     /// A record without an expiry may expire with another record of its key.
@@ -56,10 +58,11 @@ impl FoundRecords {
             || ended > 0 && Entry::new(self.records.clone(), now).has_expired
     }
 
-    /// The latest time up to `now` at which no record has ended since this node `asked` for them. Such
+    /// The latest time up to `now` at which no record has ended since this node asked for them. Such
     /// a record may have been prolonged meanwhile, and a write would end it for all nodes.
     // Rule silent-holder-loses-lease (Q3).
-    fn time_to_judge(&self, asked: Time, now: Time) -> Time {
+    fn time_to_judge(&self, now: Time) -> Time {
+        let Some(asked) = self.asked else { return now };
         let ends = self.records.iter().map(Record::end).filter(|end| asked < *end);
         ends.min().map_or(now, |end| now.min(end.minus(1)))
     }
@@ -90,8 +93,6 @@ impl<H: Host> Keyspace<H> {
 
     async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
         let namespace = record::namespace(database);
-        // A key that expires during the fetch may have been prolonged.
-        let now = self.now();
         let found = loop {
             self.require_majority(*record_ids_of_slot(slot).start())?;
             let local = self.read_local_slot(slot, |local| {
@@ -106,6 +107,7 @@ impl<H: Host> Keyspace<H> {
             }
             sleep(LOOKUP_RETRY_INTERVAL).await;
         };
+        let now = found.time_to_judge(self.now());
         let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
         for record in found.records {
             by_name.entry(record.name().to_vec()).or_default().push(record);
@@ -178,7 +180,7 @@ impl<H: Host> Keyspace<H> {
         };
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.meets(needs);
-        let time = found.time_to_judge(now, self.now());
+        let time = found.time_to_judge(self.now());
         let entry = Entry::new(found.records, time);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })

@@ -186,7 +186,8 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<FoundRecords> {
         let (first, last) = ids.into_inner();
         let mut range = KeyRange { first, last, namespace: record::namespace(database) };
-        let mut found = FoundRecords { records: Vec::new(), may_lack: false };
+        let asked = Some(self.now());
+        let mut found = FoundRecords { records: Vec::new(), may_lack: false, asked };
         loop {
             let page = self.host().read_range(&range).await?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
