@@ -25,8 +25,8 @@ const LARGE_BYTES: usize = 17 << 10;
 /// From this round trip on, the reference lets a script that creates a key fail under load.
 const SCRIPTS_FAIL_FROM: Duration = Duration::from_millis(80);
 
-/// The errors of a script that is too late for its provisional expiry, or for its turn.
-const TOO_LATE: [&str; 2] = ["a node did not answer", "LOADING"];
+/// A script that has waited too long for its turn has not run, and is sent this often at most.
+const SCRIPT_TRIES_MAX: usize = 5;
 
 /// In a command, `@` stands for the key and `~` for [`LARGE_BYTES`] letters.
 struct Race {
@@ -164,10 +164,16 @@ impl RacedKey {
     async fn write(self, port: Port, side: usize, round_trip: Duration) -> Result<Option<u64>> {
         tokio::time::sleep(self.starts[side]).await;
         if side == 0 {
-            if let Err(error) = self.send(&port, &self.eval()).await {
-                let is_late = TOO_LATE.iter().any(|text| error.to_string().contains(text));
-                let is_excused = is_late && round_trip >= SCRIPTS_FAIL_FROM;
-                return if is_excused { Ok(Some(self.name)) } else { Err(error) };
+            let is_far = round_trip >= SCRIPTS_FAIL_FROM;
+            for tries in 1.. {
+                let Err(error) = self.send(&port, &self.eval()).await else { break };
+                let text = error.to_string();
+                if is_far && text.contains("a node did not answer") {
+                    return Ok(Some(self.name));
+                }
+                if !is_far || !text.contains("LOADING") || tries == SCRIPT_TRIES_MAX {
+                    return Err(error);
+                }
             }
         } else {
             for command in self.race.plain {
