@@ -18,6 +18,9 @@ const HEAD: &str = "\
 /// The only table of this page is generated.
 const PAGE: &str = "docs/reference/fault-costs.md";
 
+/// The table highlights each figure that it prints as 10 or more.
+const BOLD_FROM: f64 = 9.5;
+
 /// The figures by the name of their cell.
 #[derive(Default)]
 pub(super) struct Record(pub(super) BTreeMap<String, Figures>);
@@ -88,20 +91,18 @@ fn read(path: &str) -> Result<String> {
 
 fn describe(Figures([signed_out, failed, writes, logouts, outage]): Figures) -> String {
     let mut lines = Vec::new();
-    if signed_out > 0.0 {
-        lines.push(format!("**{} signed out**", percent(signed_out)));
-    }
-    if failed > 0.0 {
-        lines.push(format!("{} fail", percent(failed)));
-    }
-    if writes > 0.0 {
-        lines.push(format!("{} lost", count(writes, "write")));
-    }
-    if logouts > 0.0 {
-        lines.push(format!("{} undone", count(logouts, "logout")));
-    }
-    if outage > 0.0 {
-        lines.push(format!("{outage:.0} s down"));
+    for (figure, text) in [
+        (signed_out, format!("{} signed out", percent(signed_out))),
+        (failed, format!("{} fail", percent(failed))),
+        (writes, format!("{} lost", count(writes, "write"))),
+        (logouts, format!("{} undone", count(logouts, "logout"))),
+        (outage, format!("{outage:.0} s down")),
+    ] {
+        if figure >= BOLD_FROM {
+            lines.push(format!("**{text}**"));
+        } else if figure > 0.0 {
+            lines.push(text);
+        }
     }
     if lines.is_empty() { "nothing".to_owned() } else { lines.join("<br>") }
 }
