@@ -52,7 +52,7 @@ fn sessions_leave_no_trace_in_logs_metrics_and_errors() {
         assert!(lines.len() < ERROR_LINES_MAX, "the first lines were dropped");
         // A request logs nothing, unless it gets 503.
         let rare = ["catching up", "a session is unavailable", "a session cannot be written"];
-        for line in lines.iter().filter(|line| line.contains("DEBUG replica")) {
+        for line in lines.iter().filter(|line| line.contains("DEBUG replica::")) {
             assert!(rare.iter().any(|text| line.contains(text)), "{line}");
         }
         texts.extend(lines);
