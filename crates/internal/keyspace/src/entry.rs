@@ -56,6 +56,8 @@ pub(crate) struct Entry {
     /// last, the latest string and the expired markers come last, in this order: they must outlast the
     /// records that they hide.
     pub(crate) dead: Vec<Record>,
+    /// The markers that have not expired.
+    pub(crate) markers: Vec<Record>,
     /// True if the name is final and was deleted.
     pub(crate) is_write_blocked: bool,
     /// True if the key has expired, and its records have yet to be ended.
@@ -100,7 +102,7 @@ impl Entry {
             let is_expired = end <= now || (shares_string_end && string_end <= now);
             let is_empty = record::is_empty(&record.data, record.role);
             match record.role {
-                Role::Marker if !is_expired => {}
+                Role::Marker if !is_expired => entry.markers.push(record),
                 Role::Marker => entry.dead.push(record),
                 Role::Data(_) if record.created() < blocked_until => entry.dead.push(record),
                 Role::Data(_) if is_expired => {

@@ -60,6 +60,10 @@ pub(crate) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
 /// runs longer.
 pub(crate) const FINAL_MS: u64 = 10 * MINUTE_MS;
 
+/// A marker may be on its way to an owner for this many milliseconds after its creation: as long as
+/// a write waits for a silent owner, plus the difference of two clocks.
+pub(crate) const MARKER_SPREADS_MS: u64 = 1_000;
+
 /// A record without content is used again for this many milliseconds after its last write, and
 /// ended after twice as long. So its end meets no addition that is still on its way.
 pub(crate) const EMPTY_REUSED_MS: u64 = 30_000;

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use crate::entry::Entry;
 use crate::leases::LEASE_PREFIX;
 use crate::limits::{
-    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, NAME_BYTES_MAX,
-    PAUSE_MAX, PAUSE_MIN,
+    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, MARKER_SPREADS_MS,
+    NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
 };
 use crate::reading::Needs;
 use crate::record::{Record, Role};
@@ -85,8 +85,24 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn prepare_write(&self, key: Key<'_>, entry: Entry) -> Result<Entry> {
         if entry.is_write_blocked {
             count(&self.inner.writes_dropped_as_final);
+            // A command that waits for a turn has waited for the deletion.
+            if self.is_single_without_turn() {
+                Box::pin(self.confirm_markers(&entry)).await;
+            }
         }
         self.purge(key, entry).await
+    }
+
+    /// Brings the new markers of a key to all owners. Otherwise an owner could serve the old value
+    /// after the reply to a dropped write.
+    async fn confirm_markers(&self, entry: &Entry) {
+        for marker in &entry.markers {
+            if entry.now.since(marker.created()) < MARKER_SPREADS_MS {
+                let same_expiry = Vec::from_iter(marker.write_expiry(marker.expiry(), entry.now));
+                // The write is dropped in any case, so its client has nothing to repeat.
+                let _ = self.commit_edits(editing(marker, same_expiry)).await;
+            }
+        }
     }
 
     /// Ends the dead records of an entry, and announces its expiry.

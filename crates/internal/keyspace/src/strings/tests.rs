@@ -4,8 +4,11 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+use tokio::time::Instant;
+
 use super::*;
-use crate::limits::FRESH_MS;
+use crate::limits::{FRESH_MS, MARKER_SPREADS_MS};
 use crate::test_host::{Keyspace, TestHost};
 
 const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
@@ -119,4 +122,20 @@ async fn after_a_pause_a_key_that_looks_expired_asks_the_peers_too() {
     assert_eq!(keys.get_local(KEY, |_| ()), None);
     assert_eq!(keys.get(KEY).await, Ok(None));
     assert_eq!(*keys.host().fetches.lock(), 1);
+}
+
+/// A dropped write waits until the owners have the deletion, but only while that may be on its way.
+#[tokio::test]
+async fn bound_marker_spreads_ms() {
+    let host = TestHost::new();
+    let keys = Keyspace::start(&host, |_| true).unwrap();
+    set(&keys).await;
+    assert_eq!(keys.delete(KEY).await, Ok(true));
+    let _held_back = host.acknowledgements.lock().await;
+    for (ms, reply) in [(MARKER_SPREADS_MS - 1, None), (1, Some(Ok(true)))] {
+        host.advance_clock(Duration::from_millis(ms));
+        let client = keys.for_clients().for_command(Instant::now(), true);
+        assert_eq!(client.set(KEY, b"bob", Expiry::Never, Condition::Always).now_or_never(), reply);
+        assert_eq!(keys.get(KEY).await, Ok(None));
+    }
 }
