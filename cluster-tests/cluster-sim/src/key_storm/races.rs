@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::port::{Port, Request};
+use crate::port::{Answer, Port, Request};
 use crate::scenario::{SECOND, shuffled};
 
 /// Keys for each race.
@@ -186,7 +186,7 @@ impl RacedKey {
     /// The key of a script that `has_failed` may have expired, with what the plain commands have added.
     async fn check(self, port: Port, has_failed: bool) -> Result<()> {
         let Race { plain, count, expected, .. } = *self.race;
-        let race = format!("{} beside {plain:?}", self.eval());
+        let race = format!("{} beside {plain:?} on race:{}", self.eval(), self.name);
         let found = self.send(&port, count).await?;
         ensure!(
             found == expected || has_failed,
@@ -214,9 +214,11 @@ impl RacedKey {
     }
 
     async fn send(self, port: &Port, command: &str) -> Result<String> {
-        let commands = command.replace('@', &format!("race:{}", self.name));
-        let commands = commands.replace('~', &"x".repeat(LARGE_BYTES));
+        let command = command.replace('@', &format!("race:{}", self.name));
+        let commands = command.replace('~', &"x".repeat(LARGE_BYTES));
         let answers = port.clone().send(vec![Request { at: Instant::now(), commands }]).await?;
-        Ok(answers[0].reply.to_string())
+        let Answer { reply, time } = &answers[0];
+        tracing::debug!(target: "request", "{command}: {reply} after {time:.3?}");
+        Ok(reply.to_string())
     }
 }
