@@ -8,7 +8,8 @@
 //! expire with its turns, so after a crash the next script finds none of them. At its end, the
 //! script removes the provisional expiries that are left. It fails unless the owners learn of that in
 //! time, because another node may otherwise have ended a key with the script's writes in it. These
-//! expiries are marked in their records, and no other client copies them: the script would miss the copy.
+//! expiries are marked in their records. No other client copies them: the script would miss the copy.
+//! And a node asks the other owners before it lets one pass: its own copy may lack the removal.
 //!
 //! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
 //! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
@@ -323,3 +324,6 @@ fn name_of(key: Key<'_>) -> Name {
 fn key_of((database, name): &Name) -> Key<'_> {
     Key { database: *database, name }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
+use protocol::is_past_provisional_expiry;
 use session::{Slot, Time};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -18,8 +19,8 @@ use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
 pub(crate) struct FoundRecords {
     pub(crate) records: Vec<Record>,
     pub(crate) may_lack: bool,
-    /// When this node has asked others for them; `None` for its own records.
-    pub(crate) asked: Option<Time>,
+    /// When this node has read its own records, or has asked others for them.
+    pub(crate) asked: Time,
 }
 
 /// The state of a key in this cluster.
@@ -40,6 +41,7 @@ pub(crate) enum Needs {
 impl FoundRecords {
     fn among<H: Host>(
         local: &LocalRecords<'_, H>,
+        now: Time,
         is_wanted: impl Fn(&RecordData) -> bool,
     ) -> Self {
         let mut records = Vec::new();
@@ -48,7 +50,15 @@ impl FoundRecords {
                 records.extend(Record::new(id, data.clone()));
             }
         }
-        Self { records, may_lack: local.may_lack(), asked: None }
+        Self { records, may_lack: local.may_lack(), asked: now }
+    }
+
+    /// The own records of a key. `None` if only a fetch can tell whether one of them has expired.
+    // Rule confirm-provisional (Q7).
+    fn of_key<H: Host>(local: &LocalRecords<'_, H>, now: Time) -> Option<Self> {
+        let found = Self::among(local, now, |_| true);
+        let is_unsure = found.records.iter().any(|it| is_past_provisional_expiry(&it.data, now));
+        if is_unsure { None } else { Some(found) }
     }
 
     /// A record without an expiry may expire with another record of its key.
@@ -62,8 +72,7 @@ impl FoundRecords {
     /// a record may have been prolonged meanwhile, and a write would end it for all nodes.
     // Rule silent-holder-loses-lease (Q3).
     fn time_to_judge(&self, now: Time) -> Time {
-        let Some(asked) = self.asked else { return now };
-        let ends = self.records.iter().map(Record::end).filter(|end| asked < *end);
+        let ends = self.records.iter().map(Record::end).filter(|end| self.asked < *end);
         ends.min().map_or(now, |end| now.min(end.minus(1)))
     }
 
@@ -95,8 +104,9 @@ impl<H: Host> Keyspace<H> {
         let namespace = record::namespace(database);
         let found = loop {
             self.require_majority(*record_ids_of_slot(slot).start())?;
+            let now = self.now();
             let local = self.read_local_slot(slot, |local| {
-                FoundRecords::among(local, |data| record::is_in_namespace(data, &namespace))
+                FoundRecords::among(local, now, |data| record::is_in_namespace(data, &namespace))
             });
             let found = match local {
                 Some(found) if !found.may_lack => found,
@@ -165,7 +175,7 @@ impl<H: Host> Keyspace<H> {
         let now = self.now();
         let mut may_have_missed = false;
         let mut local = self.read_local_key(&hash, |local| {
-            let found = FoundRecords::among(local, |_| true);
+            let found = FoundRecords::of_key(local, now)?;
             may_have_missed = found.is_missing_or_expired(now)
                 && !found.may_lack
                 && local.may_have_missed(self.arrived().elapsed());
@@ -196,7 +206,8 @@ impl<H: Host> Keyspace<H> {
         if let Ok(Ok(found)) = timeout_at(until, fetch).await {
             return Some(found);
         }
-        self.read_local_key(hash, |local| Some(FoundRecords::among(local, |_| true)))
+        let now = self.now();
+        self.read_local_key(hash, |local| FoundRecords::of_key(local, now))
     }
 
     /// Like [`fetch`](Self::fetch), but a script or transaction finds the key that it has created.

@@ -19,7 +19,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{
     Ack, ClockState, Commit, CommitOutcome, KeyRange, Lifecycle, Node, OpenOutcome, RangePage,
-    StateRef,
+    StateRef, is_past_provisional_expiry,
 };
 use session::{
     Edit, EditError, EndReason, RECORD_LIFE_MS_MAX, RECORD_USER_PREFIX, Session, SessionId,
@@ -186,13 +186,16 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<FoundRecords> {
         let (first, last) = ids.into_inner();
         let mut range = KeyRange { first, last, namespace: record::namespace(database) };
-        let asked = Some(self.now());
+        let asked = self.now();
         let mut found = FoundRecords { records: Vec::new(), may_lack: false, asked };
         loop {
             let page = self.host().read_range(&range).await?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
             for id in unconfirmed {
                 match self.host().read_session(id).await {
+                    // One owner has sent it, so no write may end it. Rule confirm-provisional (Q7).
+                    OpenOutcome::Session { session, .. }
+                        if is_past_provisional_expiry(&session, asked) => {}
                     OpenOutcome::Session { session, .. } => sessions.push((id, *session)),
                     OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
                     OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::Commit;
+use protocol::{Commit, is_past_provisional_expiry};
 use session::{Edit, Time};
 
 use crate::claims::WithoutTurn;
@@ -50,6 +50,8 @@ impl<H: Host> Keyspace<H> {
         let now = self.now();
         self.read_local_key(&KeyHash::of(key), |local| match LocalString::of(key, local) {
             LocalString::Absent => Some(reply(None)),
+            // Rule confirm-provisional (Q7).
+            LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
             LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
                 (!local.may_have_missed(Duration::ZERO)).then(|| reply(None))
             }

@@ -86,7 +86,7 @@ impl<H: Host> Keyspace<H> {
         });
     }
 
-    async fn clean(&self, key: Key<'_>) -> Result<()> {
+    pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
         let mut entry = self.purge(key, self.look_up(key, Needs::AnyRecord).await?.entry).await?;
         entry.empty.retain(|it| is_abandoned(&it.data, entry.now));
         self.end_all(&entry.empty, EXPIRED).await?;

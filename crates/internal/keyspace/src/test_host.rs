@@ -1,4 +1,4 @@
-//! A node without peers, whose clock a test sets.
+//! A node with at most one peer, whose clock a test sets.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::limits::TICK_MS;
 use protocol::{
-    Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node, OpenOutcome,
-    Options, RangePage, Ticket, View,
+    ClockState, Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node,
+    OpenOutcome, Options, RangePage, Ticket, View, is_past_provisional_expiry,
 };
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, Incarnation, SessionHeader, SessionKey, SessionLimits, Time,
@@ -24,6 +25,9 @@ pub(crate) type Keyspace = crate::Keyspace<TestHost>;
 #[derive(Clone)]
 pub(crate) struct TestHost {
     node: Arc<Mutex<Node>>,
+    peer: Option<Arc<Mutex<Node>>>,
+    /// While true, the two nodes get each other's writes only if they ask for them.
+    pub(crate) is_replication_late: Arc<Mutex<bool>>,
     now: Arc<Mutex<Time>>,
     life_ms_max: Arc<Mutex<u64>>,
     evicts_keys: bool,
@@ -64,6 +68,8 @@ impl TestHost {
         node.handle_tick(now);
         Self {
             node: Arc::new(node.into()),
+            peer: None,
+            is_replication_late: Arc::default(),
             now: Arc::new(now.into()),
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
@@ -89,6 +95,72 @@ impl TestHost {
         host.advance_clock(Duration::from_secs(3));
         host.with_node(Node::handle_tick);
         host
+    }
+
+    /// Two owners of all keys.
+    pub(crate) fn pair() -> [Self; 2] {
+        let host = Self::new();
+        let now = host.local_time();
+        let processes =
+            [("a", Incarnation::of_start(now, 0)), ("b", Incarnation::of_start(now, 1))];
+        let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
+        for (name, process) in processes {
+            view.started(&name.into(), process);
+        }
+        let [a, b] = [0, 1].map(|own| {
+            let (name, process) = processes[own];
+            let mut node = Node::new(Options::new(process, name.into()), view.clone(), now);
+            node.handle_clock(ClockState::Right);
+            node.handle_reachable(processes[1 - own].1, true, now);
+            Arc::new(Mutex::new(node))
+        });
+        let first = Self { node: a.clone(), peer: Some(b.clone()), ..host.clone() };
+        first.run_for(Duration::from_secs(10));
+        [first, Self { node: b, peer: Some(a), ..host }]
+    }
+
+    /// Advances the clock, while the two nodes get their ticks and messages.
+    pub(crate) fn run_for(&self, time: Duration) {
+        let end = self.local_time().plus(time.as_millis().try_into().unwrap());
+        while self.local_time() < end {
+            self.step();
+        }
+    }
+
+    /// Delivers the waiting messages of the two nodes. If there are none, both get their next tick.
+    fn step(&self) {
+        let peer = self.peer.as_ref().unwrap();
+        let now = self.local_time();
+        let mut is_quiet = true;
+        for (from, to) in [(&self.node, peer), (peer, &self.node)] {
+            let mut from = from.lock();
+            while let Some(transmit) = from.poll_transmit(now) {
+                use protocol::Message::{Fetch, FetchRange, Fetched, FetchedRange};
+                let is_asked = matches!(
+                    transmit.envelope.message,
+                    Fetch { .. } | Fetched { .. } | FetchRange { .. } | FetchedRange { .. }
+                );
+                if is_asked || !*self.is_replication_late.lock() {
+                    to.lock().handle_message(from.incarnation(), transmit.envelope, now);
+                }
+                is_quiet = false;
+            }
+        }
+        if is_quiet {
+            self.advance_clock(Duration::from_millis(TICK_MS));
+            self.with_node(Node::handle_tick);
+            peer.lock().handle_tick(self.local_time());
+        }
+    }
+
+    /// Without a peer, the node has the event at once.
+    fn next_event(&self) -> Event {
+        loop {
+            if let Some(event) = self.node.lock().poll_event() {
+                return event;
+            }
+            self.step();
+        }
     }
 
     /// Starts a keyspace without final names.
@@ -123,16 +195,13 @@ impl TestHost {
         tokio::time::timeout(10 * SWEEP_INTERVAL, swept).await.unwrap();
     }
 
-    /// Without peers, a node answers at once.
     fn execute(&self, commit: Commit) -> CommitOutcome {
-        self.with_node(|node, now| {
-            node.commit(Ticket(0), commit, now.plus(1_000), now);
-            loop {
-                if let Event::Committed(_, outcome) = node.poll_event().unwrap() {
-                    return outcome;
-                }
+        self.with_node(|node, now| node.commit(Ticket(0), commit, now.plus(1_000), now));
+        loop {
+            if let Event::Committed(_, outcome) = self.next_event() {
+                return outcome;
             }
-        })
+        }
     }
 }
 
@@ -193,19 +262,22 @@ impl Host for TestHost {
         if self.with_node(|node, now| node.may_have_missed_sessions(range.first, now, now)) {
             return std::future::pending().await;
         }
-        assert!(!self.has_copies, "this node has all copies");
-        let page = self.with_node(|node, now| {
+        self.with_node(|node, now| {
+            let must_confirm = node
+                .store()
+                .sessions_in(range.first..=range.last)
+                .any(|(_, record)| is_past_provisional_expiry(record, now));
+            assert!(!self.has_copies || must_confirm, "this node has all copies");
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
-            loop {
-                if let Event::RangeRead(_, page) = node.poll_event().unwrap() {
-                    let mut page = page.unwrap();
-                    if std::mem::take(&mut *self.is_next_fetch_stale.lock()) {
-                        page.sessions.clear();
-                    }
-                    return page;
-                }
-            }
         });
+        let mut page = loop {
+            if let Event::RangeRead(_, page) = self.next_event() {
+                break page.unwrap();
+            }
+        };
+        if std::mem::take(&mut *self.is_next_fetch_stale.lock()) {
+            page.sessions.clear();
+        }
         if self.fetched_pages.try_lock().is_err() {
             drop(self.fetched_pages.lock().await);
         }

@@ -95,5 +95,6 @@ pub use range::{KeyRange, RangePage};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
 pub use unavailable::UnavailableReason;
+pub use users::is_past_provisional_expiry;
 pub use violation::Violation;
 pub use withdrawal::{Reach, TICK_GAP_MS_MAX, Withdrawal};

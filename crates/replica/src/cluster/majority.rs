@@ -1,8 +1,8 @@
 //! Whether this node reaches a majority of the members, and whether it then refuses writes.
 //!
 //! This does not use Raft: it counts the members of this node's view that answer. After a network
-//! partition, at most one side has a majority. Exactly half is not a majority, so the two halves of
-//! an even number of members never both accept writes.
+//! partition, at most one side has a majority of one view, because exactly half is not a majority.
+//! Sides with different views can each have one.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

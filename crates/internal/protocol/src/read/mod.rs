@@ -91,6 +91,7 @@ impl ReadContext<'_> {
                 self.evaluate_copy(session, read, all_answered, now)
             }
             None if self.awaits_owners_after_silence(read, now) => return None,
+            None if self.awaits_replaced_expiry(read, now) => None,
             None if confirmed
                 && (self.may_deny_unconfirmed(read, now) || read.has_found_user()) =>
             {

@@ -168,7 +168,7 @@ impl ReadContext<'_> {
     }
 
     /// True if this read knows what `incarnation` holds.
-    fn has_answered(&self, read: &PendingRead, incarnation: Incarnation) -> bool {
+    pub(super) fn has_answered(&self, read: &PendingRead, incarnation: Incarnation) -> bool {
         incarnation == self.cluster.local || read.has_answered(incarnation)
     }
 

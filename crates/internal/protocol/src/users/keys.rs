@@ -5,11 +5,23 @@ use session::{Edit, Session, Time};
 
 use crate::message::Commit;
 
+/// The longest content of [`EXPIRES_AT`]: two times, and the byte that marks an expiry as provisional.
+const PROVISIONAL_EXPIRY_BYTES: usize = 2 * size_of::<Time>() + 1;
+
 /// The time in the register [`EXPIRES_AT`]; `None` also for the time that stands for "never".
 pub(crate) fn expires_at(session: &Session) -> Option<Time> {
     let time = session.attributes.register(EXPIRES_AT)?.first_chunk()?;
     let time = u64::from_be_bytes(*time);
     (time != u64::MAX).then_some(Time(time))
+}
+
+/// True if a script has given this record a provisional expiry, and that has passed at `time`. The
+/// script may have replaced it on other owners.
+#[must_use]
+pub fn is_past_provisional_expiry(record: &Session, time: Time) -> bool {
+    let times = record.attributes.register(EXPIRES_AT).unwrap_or_default();
+    times.len() == PROVISIONAL_EXPIRY_BYTES
+        && times.last_chunk().is_some_and(|expiry| Time(u64::from_be_bytes(*expiry)) <= time)
 }
 
 /// True if the commit creates a session that must be the only one of its user.
@@ -28,9 +40,8 @@ pub(crate) fn creates_lease(commit: &Commit) -> bool {
     creates_sole_session(commit) && commit.edits.iter().any(is_of_port)
 }
 
-/// True if the commit only writes the register [`EXPIRES_AT`], which holds one or two times, and
-/// may hold the one byte that marks an expiry as provisional.
+/// True if the commit only writes an expiry into the register [`EXPIRES_AT`].
 pub(crate) fn only_sets_expiry(commit: &Commit) -> bool {
     matches!(&commit.edits[..], [Edit::SetRegister(name, times)]
-        if name.as_str() == EXPIRES_AT && times.bytes().len() <= 2 * size_of::<Time>() + 1)
+        if name.as_str() == EXPIRES_AT && times.bytes().len() <= PROVISIONAL_EXPIRY_BYTES)
 }

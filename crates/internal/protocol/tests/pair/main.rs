@@ -26,6 +26,7 @@ mod memory_pressure;
 mod opening;
 mod other_clusters;
 mod pauses;
+mod provisional;
 mod refresh_tokens;
 mod refusals;
 mod rejoins;
