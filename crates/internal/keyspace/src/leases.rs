@@ -90,6 +90,8 @@ impl<H: Host> Keyspace<H> {
             (true, Some(_)) => Duration::ZERO,
         };
         lease.taken.elapsed() < shared_for(self.lease_creation_time())
+            // The creation of a lease can take longer than the lease lasts.
+            && self.host().cluster_time() < lease.expiry
             && !self.has_lease_ended(lease.record)
             && (self.arrived() < lease.taken + open_for || !self.is_lease_wanted(lease))
     }

@@ -315,6 +315,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_lease_that_has_expired_is_not_shared() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace(), host.keyspace()];
+        let turn = here.take_turn_until(KEY, soon()).await.unwrap();
+        host.advance_clock(Duration::from_millis(LEASE_MS));
+        turn.finish();
+        let _turn = here.take_turn_until(KEY, soon()).await.unwrap();
+        assert_eq!(there.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+    }
+
+    #[tokio::test]
     async fn a_script_shares_no_lease_that_may_lack_backups() {
         let script = TestHost::new().keyspace();
         let mut logout = script.clone();
