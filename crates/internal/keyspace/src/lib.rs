@@ -17,6 +17,7 @@
 //!            snapshots does that for a node without a copy
 //!            claims takes a turn for one command, batches for a script or a transaction
 //!            provisional keeps their keys from staying without an expiry
+//!            own_writes lets them read what they have written
 //! records    reading and writing find and change them; sweep and upgrade replace them
 //!            large_sets finds the few that matter among hundreds
 //!            eviction tells the node which of them are read
@@ -46,6 +47,7 @@ mod limits;
 mod locks;
 mod migration;
 mod number;
+mod own_writes;
 mod provisional;
 mod reading;
 mod record;

@@ -18,15 +18,13 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use parking_lot::MutexGuard;
-use protocol::{Ack, Commit, Lifecycle};
-use session::{Edit, SKEW_MS_MAX, Time, VersionVector};
+use session::{Edit, SKEW_MS_MAX, Time};
 
 use crate::entry::Entry;
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
+use crate::own_writes::OwnWrites;
 use crate::reading::Needs;
 use crate::record::{self, NEVER, Record};
-use crate::sessions::RecordId;
-use crate::writing::Attempt;
 use crate::{Host, Key, Keyspace, KeyspaceError, Result};
 
 /// A database and a name.
@@ -44,8 +42,7 @@ pub(crate) struct Provisional {
     given: BTreeMap<Name, GivenExpiry>,
     /// The expiries that the batch has last read or tried to write, unless it has removed the key.
     expected: BTreeMap<Name, Time>,
-    /// The record that the batch has last created for each key, unless it is known to have ended.
-    created: BTreeMap<Name, (RecordId, VersionVector)>,
+    pub(crate) own_writes: OwnWrites,
 }
 
 #[derive(Clone, Copy)]
@@ -168,35 +165,6 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    pub(crate) fn note_creation(&self, key: Key<'_>, id: RecordId, version: &VersionVector) {
-        if let Some(mut provisional) = self.provisional() {
-            provisional.created.insert(name_of(key), (id, version.clone()));
-        }
-    }
-
-    /// True if `fetched` comes from a slow owner that lacks the record which the batch has created.
-    /// The batch would take its key for deleted, and leave the provisional expiry on it.
-    pub(crate) async fn lacks_creation(&self, key: Key<'_>, fetched: &[Record]) -> Result<bool> {
-        let created = self.provisional().and_then(|it| it.created.get(&name_of(key)).cloned());
-        let Some((id, context)) = created else { return Ok(false) };
-        if fetched.iter().any(|record| record.id == id) {
-            return Ok(false);
-        }
-        // Unlike a fetch, a commit names a version, and so tells a missing record from an ended one.
-        let probe = Commit {
-            key: id,
-            lifecycle: Lifecycle::Keep,
-            context,
-            edits: Vec::new(),
-            level: Ack::All,
-        };
-        let is_alive = Box::pin(self.commit_edits(probe)).await? == Attempt::Written;
-        if !is_alive && let Some(mut provisional) = self.provisional() {
-            provisional.created.remove(&name_of(key));
-        }
-        Ok(is_alive)
-    }
-
     /// True if a script has given this record its expiry, and has yet to replace that expiry.
     pub(crate) fn expires_with_script(&self, record: &Record) -> bool {
         let Some(provisional) = self.provisional() else { return false };
@@ -278,9 +246,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
-        let mut entry = self.provisional_part(key, given).await?;
-        // A write of another client may be on its way to an empty record.
-        entry.live.extend(entry.empty.drain(..).filter(|record| record.expiry() == given.time));
+        let entry = self.provisional_part(key, given).await?;
         if entry.exists() {
             self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
         }
@@ -294,6 +260,8 @@ impl<H: Host> Keyspace<H> {
         if given.time <= self.host().cluster_time() {
             return Err(KeyspaceError::Unavailable);
         }
+        // A write of another client may be on its way to an empty record.
+        entry.live.append(&mut entry.empty);
         entry.live.retain(|record| record.expiry() == given.time);
         Ok(entry)
     }
@@ -312,7 +280,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// `None` outside of a script or a transaction.
-    fn provisional(&self) -> Option<MutexGuard<'_, Provisional>> {
+    pub(crate) fn provisional(&self) -> Option<MutexGuard<'_, Provisional>> {
         Some(self.scope.provisional.as_ref()?.lock())
     }
 }

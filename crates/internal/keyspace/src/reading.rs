@@ -210,11 +210,11 @@ impl<H: Host> Keyspace<H> {
         self.read_local_key(hash, |local| FoundRecords::of_key(local, now))
     }
 
-    /// Like [`fetch`](Self::fetch), but a script or transaction finds the key that it has created.
+    /// Like [`fetch`](Self::fetch), but a script or transaction finds its own writes.
     async fn fetch_key(&self, key: Key<'_>, hash: &KeyHash) -> Result<FoundRecords> {
         loop {
             let found = self.fetch(key.database, hash.record_ids()).await?;
-            if !self.lacks_creation(key, &found.records).await? {
+            if !self.lacks_own_write(key.database, hash, &found.records).await? {
                 return Ok(found);
             }
             sleep(PAUSE_MIN).await;

@@ -226,6 +226,7 @@ impl<H: Host> Keyspace<H> {
             NewSession { key: id, user: hash.0, life_ms: RECORD_LIFE_MS_MAX, edits, level };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
         self.outdate_snapshot(id, adds(edits));
+        self.note_write(key.database, id, &outcome);
         if outcome == CommitOutcome::TooManySessions {
             return Ok(Creation::AlreadyExists);
         }
@@ -234,7 +235,6 @@ impl<H: Host> Keyspace<H> {
         }
         self.attempt_of(&outcome)?;
         if let CommitOutcome::Done(receipt) = outcome {
-            self.note_creation(key, id, &receipt.version);
             return Ok(Creation::Done(id, receipt.version));
         }
         // Another command has seen and ended the record already.

@@ -194,7 +194,7 @@ impl<H: Host> Keyspace<H> {
         // A removal takes only the members that the version covers.
         self.confirm_edits().await?;
         let commit = editing(&shared.lock().draft(record.id).record, edits);
-        self.commit_edits(commit).await
+        self.commit_to(record, commit).await
     }
 
     fn apply(&self, snapshot: &mut Snapshot, id: RecordId, edits: &[Edit]) -> Result<()> {

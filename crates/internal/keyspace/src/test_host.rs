@@ -37,8 +37,8 @@ pub(crate) struct TestHost {
     pub(crate) commits: Arc<Mutex<Vec<usize>>>,
     /// How often a handle has fetched records.
     pub(crate) fetches: Arc<Mutex<usize>>,
-    /// If true, the next fetch finds nothing, as on an owner that has missed the writes.
-    pub(crate) is_next_fetch_stale: Arc<Mutex<bool>>,
+    /// What the next fetch finds instead, as on an owner that has missed writes.
+    pub(crate) stale_page: Arc<Mutex<Option<RangePage>>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
     /// While a test holds it, the records that a fetch has read do not arrive.
@@ -76,7 +76,7 @@ impl TestHost {
             has_copies: true,
             commits: Arc::default(),
             fetches: Arc::default(),
-            is_next_fetch_stale: Arc::default(),
+            stale_page: Arc::default(),
             acknowledgements: Arc::default(),
             fetched_pages: Arc::default(),
         }
@@ -275,8 +275,8 @@ impl Host for TestHost {
                 break page.unwrap();
             }
         };
-        if std::mem::take(&mut *self.is_next_fetch_stale.lock()) {
-            page.sessions.clear();
+        if let Some(stale) = self.stale_page.lock().take() {
+            page = stale;
         }
         if self.fetched_pages.try_lock().is_err() {
             drop(self.fetched_pages.lock().await);

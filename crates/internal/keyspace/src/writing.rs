@@ -236,10 +236,22 @@ impl<H: Host> Keyspace<H> {
         if self.may_defer(record, &edits) && self.executes(record) {
             return Box::pin(self.defer(record, editing(record, edits))).await;
         }
-        self.commit_edits(editing(record, edits)).await
+        self.commit_to(record, editing(record, edits)).await
     }
 
-    /// The same for a commit from [`editing`], whose size the caller has checked.
+    /// Like [`commit_edits`](Self::commit_edits), and the next reads of a batch find the edits.
+    pub(crate) async fn commit_to(&self, record: &Record, commit: Commit) -> Result<Attempt> {
+        let adds = adds(&commit.edits);
+        let outcome = self.commit_with_retry(commit).await;
+        if self.scope.provisional.is_some()
+            && let Some(key) = Key::of(&record.data)
+        {
+            self.note_write(key.database, record.id, &outcome);
+        }
+        self.finish_write(record.id, adds, &outcome)
+    }
+
+    /// Sends a commit from [`editing`], whose size the caller has checked.
     pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
         let (id, adds) = (commit.key, adds(&commit.edits));
         let outcome = self.commit_with_retry(commit).await;
@@ -309,6 +321,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<Attempt> {
         // The record may be a lock that guards these edits. The reply reports their failure.
         let _ = self.confirm_edits().await;
+        self.forget_write(id);
         let commit = ending(id, context, reason);
         match self.commit_once(commit.clone()).await {
             // It may have been forwarded to an owner that has crashed. A repeated renaming would
@@ -324,6 +337,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     pub(crate) fn start_ending_id(&self, id: RecordId, context: VersionVector) {
+        self.forget_write(id);
         self.host().commit_detached(ending(id, context, DISCARDED));
         self.outdate_snapshot(id, false);
     }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use protocol::RangePage;
 use session::SKEW_MS_MAX;
 
 use super::*;
@@ -180,20 +181,26 @@ async fn a_key_that_is_renamed_during_its_script_leaves_the_provisional_expiry_b
 
 #[tokio::test]
 async fn a_field_on_its_way_to_a_hash_that_a_script_has_emptied_stays() {
-    for sets_expiry in [false, true] {
+    for (sets_expiry, is_prolonged) in [(false, false), (true, false), (false, true), (true, true)]
+    {
         let host = TestHost::new();
         let keys = host.keyspace();
-        let batch = script(&keys).await;
+        let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
         write(batch.keys(), Kind::Hash, &Entry::default(), 0).await;
         let seen = keys.entry(KEY).await.unwrap();
         batch.keys().hash_remove(KEY, &[&[0]]).await.unwrap();
         write(&keys, Kind::Hash, &Entry::default(), 1).await;
+        if is_prolonged {
+            host.advance_clock(LEASE / 2);
+            batch.keep_new_keys().await.unwrap();
+        }
         if sets_expiry {
             batch.keys().expire(KEY, HOUR, ExpireIf::default()).await.unwrap();
         }
         batch.finish().await.unwrap();
         write(&keys, Kind::Hash, &seen, 2).await;
-        assert_eq!(life_ms(&keys, KEY).await, sets_expiry.then_some(HOUR_MS));
+        let life_left_ms = if is_prolonged { HOUR_MS - LEASE_MS / 2 } else { HOUR_MS };
+        assert_eq!(life_ms(&keys, KEY).await, sets_expiry.then_some(life_left_ms));
         host.advance_clock(2 * LEASE);
         assert_eq!(keys.hash(KEY).await.unwrap().len(), 2);
     }
@@ -311,10 +318,59 @@ async fn a_script_tells_an_owner_that_lacks_its_new_key_from_a_deletion() {
         if is_deleted {
             keys.delete(KEY).await.unwrap();
         }
-        *host.is_next_fetch_stale.lock() = true;
+        *host.stale_page.lock() = Some(RangePage::default());
         batch.finish().await.unwrap();
         assert_eq!(keys.ttl(KEY).await, Ok(ttl));
     }
+}
+
+/// The page of an owner that gets no further write to [`KEY`].
+async fn present_page(keys: &Keyspace) -> RangePage {
+    let records = keys.entry(KEY).await.unwrap().live;
+    let sessions = Vec::from_iter(records.into_iter().map(|record| (record.id, record.data)));
+    RangePage { sessions, ..RangePage::default() }
+}
+
+#[tokio::test]
+async fn a_script_finds_its_own_edit_although_an_owner_lacks_it() {
+    let mut host = TestHost::new();
+    host.has_copies = false;
+    let keys = host.keyspace();
+    keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();
+    let stale = present_page(&keys).await;
+    let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    batch.keys().hash_set(KEY, &[(b"lock", b"1")]).await.unwrap();
+    *host.stale_page.lock() = Some(stale);
+    assert_eq!(batch.keys().hash_remove(KEY, &[b"lock"]).await, Ok(1));
+    assert_eq!(keys.hash(KEY).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_long_script_leaves_no_expiry_although_an_owner_lacks_its_renewal() {
+    let mut host = TestHost::new();
+    host.has_copies = false;
+    let keys = host.keyspace();
+    let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    batch.keys().add_integer(KEY, None, 1).await.unwrap();
+    let stale = present_page(&keys).await;
+    host.advance_clock(LEASE / 2);
+    batch.keep_new_keys().await.unwrap();
+    *host.stale_page.lock() = Some(stale);
+    batch.finish().await.unwrap();
+    assert_eq!(life_ms(&keys, KEY).await, None);
+}
+
+#[tokio::test]
+async fn a_script_that_reads_its_own_writes_sends_no_further_commit() {
+    let mut host = TestHost::new();
+    host.has_copies = false;
+    let keys = host.keyspace();
+    keys.set(KEY, b"old", HOUR, Condition::Always).await.unwrap();
+    let batch = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    batch.keys().set(KEY, b"new", HOUR, Condition::Always).await.unwrap();
+    assert_eq!(batch.keys().delete(KEY).await, Ok(true));
+    assert_eq!(batch.keys().get(KEY).await, Ok(None));
+    assert_eq!(host.commits.lock().len(), 2);
 }
 
 #[tokio::test]
