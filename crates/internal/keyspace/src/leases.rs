@@ -90,8 +90,7 @@ impl<H: Host> Keyspace<H> {
             (true, Some(_)) => Duration::ZERO,
         };
         lease.taken.elapsed() < shared_for(self.lease_creation_time())
-            // The creation of a lease can take longer than the lease lasts.
-            && self.host().cluster_time() < lease.expiry
+            && !self.has_lease_expired(lease)
             && !self.has_lease_ended(lease.record)
             && (self.arrived() < lease.taken + open_for || !self.is_lease_wanted(lease))
     }
@@ -104,6 +103,10 @@ impl<H: Host> Keyspace<H> {
         let period_ms = shared_for(self.lease_creation_time()).as_millis() as u64;
         let is_due = self.now().0 % period_ms < lease.renewed.elapsed().as_millis() as u64;
         is_signed.flatten().unwrap_or(lease.has_waited || is_due)
+    }
+
+    fn has_lease_expired(&self, lease: &Lease) -> bool {
+        lease.expiry <= self.host().cluster_time()
     }
 
     pub(crate) fn has_lease_ended(&self, lease: RecordId) -> bool {
@@ -160,6 +163,10 @@ impl<H: Host> Keyspace<H> {
             let both = join(keys.entry_to_write(key), attempt);
             let (entry, taken) = self.probing_if_slow(hash, present, both).await;
             match taken {
+                // The creation of a lease can take longer than the lease lasts.
+                Ok(Some(lease)) if self.has_lease_expired(&lease) => {
+                    self.start_ending_id(lease.record, lease.version);
+                }
                 Ok(Some(lease)) => return Ok(Some(lease)),
                 Ok(None) => {}
                 // If `try_lease` has created a lease in spite of the error, `may_end` finds that lease.

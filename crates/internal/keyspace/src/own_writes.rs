@@ -1,7 +1,8 @@
-//! Lets a script or a transaction read its own writes on a node without a copy.
+//! Lets a script or a transaction read the records that it has created or edited on another node.
 //!
-//! A write does not wait for a slow owner (rule C1), and that owner may answer the next fetch. The
-//! batch would then miss a field that it has written, or leave a provisional expiry on its key.
+//! A write does not wait for a slow owner (rule C1), and that owner may serve the next read. The batch
+//! would then miss a field that it has written, or leave a provisional expiry on its key. Edits to a
+//! snapshot are not noted, and never change such an expiry.
 
 use std::collections::BTreeMap;
 
@@ -31,20 +32,20 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// True if `fetched` comes from a slow owner that lacks a write of the batch to this key.
+    /// True if `found` comes from a slow owner that lacks a write of the batch to this key.
     // Rule silent-holder-loses-lease (Q3).
     pub(crate) async fn lacks_own_write(
         &self,
         database: u8,
         hash: &KeyHash,
-        fetched: &[Record],
+        found: &[Record],
     ) -> Result<bool> {
         let mut missing = Vec::new();
         if let Some(writes) = self.own_writes() {
             for (&id, (written_in, version)) in writes.range(hash.record_ids()) {
-                let is_fetched =
-                    fetched.iter().any(|it| it.id == id && it.data.version.covers_all(version));
-                if *written_in == database && !is_fetched {
+                let is_found =
+                    found.iter().any(|it| it.id == id && it.data.version.covers_all(version));
+                if *written_in == database && !is_found {
                     missing.push((id, version.clone()));
                 }
             }
@@ -61,7 +62,7 @@ impl<H: Host> Keyspace<H> {
             };
             let outcome = Box::pin(self.commit_with_retry(probe)).await;
             self.attempt_of(&outcome)?;
-            if matches!(outcome, CommitOutcome::Done(found) if found.version.covers_all(&version)) {
+            if matches!(outcome, CommitOutcome::Done(held) if held.version.covers_all(&version)) {
                 return Ok(true);
             }
             self.forget_write(id);

@@ -215,7 +215,10 @@ impl<H: Host> Keyspace<H> {
         }
         for entry in join_all(reads).await.into_iter().flatten() {
             for record in &entry.live {
-                self.start_ending(record);
+                // Another client may have begun the key anew in an empty record.
+                if !record::is_empty(&record.data, record.role) {
+                    self.start_ending(record);
+                }
             }
         }
     }

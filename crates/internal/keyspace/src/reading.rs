@@ -184,6 +184,13 @@ impl<H: Host> Keyspace<H> {
         if may_have_missed {
             local = Box::pin(self.fetch_missed(key.database, &hash)).await;
         }
+        // Even an owner forwards the creation of a key that must be absent (rule D14).
+        if let Some(found) = &local
+            && self.scope.provisional.is_some()
+            && Box::pin(self.lacks_own_write(key.database, &hash, &found.records)).await?
+        {
+            local = None;
+        }
         let mut found = match local {
             Some(found) if found.meets(needs) => found,
             Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,

@@ -135,10 +135,17 @@ impl TestHost {
         for (from, to) in [(&self.node, peer), (peer, &self.node)] {
             let mut from = from.lock();
             while let Some(transmit) = from.poll_transmit(now) {
-                use protocol::Message::{Fetch, FetchRange, Fetched, FetchedRange};
+                use protocol::Message::{
+                    Fetch, FetchRange, Fetched, FetchedRange, Forward, Forwarded,
+                };
                 let is_asked = matches!(
                     transmit.envelope.message,
-                    Fetch { .. } | Fetched { .. } | FetchRange { .. } | FetchedRange { .. }
+                    Fetch { .. }
+                        | Fetched { .. }
+                        | FetchRange { .. }
+                        | FetchedRange { .. }
+                        | Forward { .. }
+                        | Forwarded { .. }
                 );
                 if is_asked || !*self.is_replication_late.lock() {
                     to.lock().handle_message(from.incarnation(), transmit.envelope, now);
@@ -267,7 +274,8 @@ impl Host for TestHost {
                 .store()
                 .sessions_in(range.first..=range.last)
                 .any(|(_, record)| is_past_provisional_expiry(record, now));
-            assert!(!self.has_copies || must_confirm, "this node has all copies");
+            let may_fetch = !self.has_copies || self.peer.is_some() || must_confirm;
+            assert!(may_fetch, "this node has all copies");
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
         });
         let mut page = loop {
@@ -284,8 +292,13 @@ impl Host for TestHost {
         Ok(page)
     }
 
-    async fn read_session(&self, _: SessionKey) -> OpenOutcome {
-        unreachable!("this node has all copies")
+    async fn read_session(&self, key: SessionKey) -> OpenOutcome {
+        self.with_node(|node, now| node.open(Ticket(0), key, None, now.plus(1_000), now));
+        loop {
+            if let Event::Opened(_, outcome) = self.next_event() {
+                return outcome;
+            }
+        }
     }
 
     async fn create_session(&self, new: NewSession<'_>, _: Duration) -> CommitOutcome {

@@ -257,6 +257,11 @@ mod tests {
         Instant::now() + TestHost::WAIT_MAX
     }
 
+    /// The deadline for a turn that needs several attempts, also on a busy machine.
+    fn patiently() -> Instant {
+        Instant::now() + Duration::from_secs(60)
+    }
+
     /// Two keyspaces on one host share their records and nothing else, as two nodes do.
     #[tokio::test]
     async fn a_turn_excludes_other_nodes_until_it_ends() {
@@ -321,7 +326,22 @@ mod tests {
         let turn = here.take_turn_until(KEY, soon()).await.unwrap();
         host.advance_clock(Duration::from_millis(LEASE_MS));
         turn.finish();
-        let _turn = here.take_turn_until(KEY, soon()).await.unwrap();
+        let _turn = here.take_turn_until(KEY, patiently()).await.unwrap();
+        assert_eq!(there.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+    }
+
+    #[tokio::test]
+    async fn a_lease_that_expires_during_its_creation_gives_no_turn() {
+        let mut host = TestHost::new();
+        let there = host.keyspace();
+        host.has_copies = false;
+        let here = host.keyspace();
+        let held_back = host.fetched_pages.lock().await;
+        let mut turn = Box::pin(here.take_turn_until(KEY, patiently()));
+        assert!(turn.as_mut().now_or_never().is_none());
+        host.advance_clock(Duration::from_millis(LEASE_MS));
+        drop(held_back);
+        let _turn = turn.await.unwrap();
         assert_eq!(there.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
     }
 

@@ -207,6 +207,18 @@ async fn a_field_on_its_way_to_a_hash_that_a_script_has_emptied_stays() {
 }
 
 #[tokio::test]
+async fn a_failed_script_spares_the_next_hash_in_a_record_that_it_has_emptied() {
+    let keys = TestHost::new().keyspace();
+    let batch = script(&keys).await;
+    write(batch.keys(), Kind::Hash, &Entry::default(), 0).await;
+    batch.keys().hash_remove(KEY, &[&[0]]).await.unwrap();
+    let seen = keys.entry(KEY).await.unwrap();
+    batch.abort().await;
+    write(&keys, Kind::Hash, &seen, 1).await;
+    assert_eq!(life_ms(&keys, KEY).await, None);
+}
+
+#[tokio::test]
 async fn what_others_write_to_the_new_key_of_a_crashed_script_expires_with_it() {
     let host = TestHost::new();
     let keys = host.keyspace();

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use protocol::RangePage;
+
 use crate::limits::LEASE_MS;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, Ttl};
@@ -112,4 +114,35 @@ async fn the_key_of_a_script_that_never_ends_still_expires() {
     for keys in owners.caught_up() {
         assert_eq!(keys.get(KEY).await.unwrap().unwrap(), b"1");
     }
+}
+
+/// One of the two owners forwards the creation to the other.
+#[tokio::test]
+async fn a_script_on_the_lagging_owner_finds_the_key_that_it_has_created() {
+    for writer in 0..2 {
+        let hosts = TestHost::pair();
+        let keys = hosts[writer].keyspace();
+        *hosts[writer].is_replication_late.lock() = true;
+        let script = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+        let set = script.keys().set(KEY, b"lock", Expiry::Never, Condition::IfAbsent);
+        assert_eq!(set.await, Ok(true));
+        script.finish().await.unwrap();
+        *hosts[writer].is_replication_late.lock() = false;
+        hosts[writer].run_for(5 * LEASE);
+        assert_eq!(keys.ttl(KEY).await, Ok(Ttl::Never), "owner {writer}");
+    }
+}
+
+#[tokio::test]
+async fn no_write_ends_a_record_that_only_one_of_the_asked_owners_has() {
+    let mut host = TestHost::new();
+    host.has_copies = false;
+    let keys = host.keyspace();
+    let script = keys.begin_script(keys.take_turns(&[]).await.unwrap());
+    add_member(script.keys()).await;
+    let id = keys.entry(KEY).await.unwrap().live[0].id;
+    host.advance_clock(LEASE);
+    *host.stale_page.lock() = Some(RangePage { unconfirmed: vec![id], ..RangePage::default() });
+    keys.add_members(KEY, &[b"b"]).await.unwrap();
+    assert!(host.with_node(|node, _| node.store().session(id).is_some()));
 }
