@@ -147,7 +147,7 @@ pub(super) fn run(cluster: &Cluster, round_trip: Duration) -> Result<()> {
         failed.extend(side?.into_iter().flatten());
     }
     tracing::info!("{} of {} scripts have failed", failed.len(), keys.len());
-    ensure!(2 * failed.len() < keys.len(), "most scripts have failed");
+    ensure!(5 * failed.len() < keys.len(), "a fifth of the scripts have failed");
     sleep(PROVISIONAL_PASSED);
     cluster.call(cluster.any_running(), async move |app| {
         let mut clients = JoinSet::new();
