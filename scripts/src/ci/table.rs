@@ -103,12 +103,12 @@ pub(super) const JOBS: &[Job] = &[
         ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \
             cargo x cluster-sim --from \"$first\" --seeds 100 storm keys-storm misconfigurations \
             deployments majority-changes majority-returns minority-refuses minority-misses \
-            voter-storm bootstrap minority minority-hangs minority-crash brief-cuts after-crash \
-            crash-in-join first-login rollouts split-twice split-ready-dies logout-without-token \
-            everybody everybody-in-flight everybody-log-returns loss-after-logout restore-crash \
-            catch-up-crash keys-set-aside keys-owners-change keys-cut keys-far-scripts \
-            keys-far-counters keys-crash-in-script keys-full-memory keys-pipelines keys-survivor \
-            keys-busy-crash keys-logout"),
+            minority-merges voter-storm bootstrap minority minority-hangs minority-crash \
+            brief-cuts after-crash crash-in-join first-login rollouts split-twice \
+            split-ready-dies logout-without-token everybody everybody-in-flight \
+            everybody-log-returns loss-after-logout restore-crash catch-up-crash keys-set-aside \
+            keys-owners-change keys-cut keys-far-scripts keys-far-counters keys-crash-in-script \
+            keys-full-memory keys-pipelines keys-survivor keys-busy-crash keys-logout"),
         ("flood", "cargo test --release -p protocol-sim --test simulator five_million -- --ignored"),
         ("explore-long", "cargo x explore"),
         ("mutants-long", "cargo x mutants"),

@@ -107,6 +107,9 @@ pub(super) fn cut(cluster: &Cluster) -> Result<()> {
 /// Keys that a port reads. In primary-backup, a minority has only some of them.
 const KEYS: usize = 8;
 
+/// Each step of the sweep meets several of this many keys.
+const SWEPT_KEYS: usize = 1_000;
+
 /// Commands for keys that the majority has created or prolonged during a cut. `#` is a number.
 const NEED_THE_MAJORITY: [&str; 14] = [
     "GET new#",
@@ -165,6 +168,37 @@ pub(super) fn reads_without_a_token(cluster: &Cluster) -> Result<()> {
     let status = cluster.get(&mut Client::with_jar(user.jar.clone()), here, "/count")?.status;
     ensure!(status == 503, "a session of the majority gets {status}");
 
+    repair_while_reading(cluster, here)?;
+    expect_replies(cluster, here, "MGET new# prolonged#", "[1 1]")?;
+    expect_replies(cluster, here, "EXISTS unknown#", "0")
+}
+
+/// Two voters are cut off, so the others recover the cluster. After the repair, the two reach a
+/// majority of their old members before they merge. Their sweep must not end what the others have
+/// prolonged.
+// Tests rule unknown-is-not-absent (V16).
+pub(super) fn merge_of_two_voters(cluster: &Cluster) -> Result<()> {
+    if cluster.mode == Mode::PrimaryBackup {
+        cluster.set("replication.backups", 2);
+    }
+    let mut nodes = form(cluster, 5)?;
+    let voters = cluster.status(0)?.voters;
+    nodes.sort_by_key(|node| !voters.contains(&node_name(*node)));
+    let (minority, majority) = nodes.split_at(2);
+    let (here, there) = (minority[0], majority[0]);
+    send_for_swept_keys(cluster, there, "SET swept# 1 EX 30", "OK")?;
+    cluster.partition(minority);
+    sleep(REFUSES_WITHIN);
+    cluster.await_health_of(majority, HEALS_WITHIN)?;
+    expect_replies(cluster, there, "SET new# 1", "OK")?;
+    send_for_swept_keys(cluster, there, "EXPIRE swept# 3600", "1")?;
+    sleep(30 * SECOND + up_to(5 * SECOND));
+    repair_while_reading(cluster, here)?;
+    send_for_swept_keys(cluster, here, "EXISTS swept#", "1")
+}
+
+/// Ends the cut. Until `here` has the new keys of the majority, it must not call them missing.
+fn repair_while_reading(cluster: &Cluster, here: usize) -> Result<()> {
     cluster.partition(&[]);
     let until = Instant::now() + HEALS_WITHIN;
     let mut unread = Vec::from_iter(0..KEYS);
@@ -178,9 +212,24 @@ pub(super) fn reads_without_a_token(cluster: &Cluster) -> Result<()> {
         }
         sleep(SECOND / 100);
     }
-    cluster.await_health(HEALS_WITHIN)?;
-    expect_replies(cluster, here, "MGET new# prolonged#", "[1 1]")?;
-    expect_replies(cluster, here, "EXISTS unknown#", "0")
+    cluster.await_health(HEALS_WITHIN)
+}
+
+/// Sends the command for each number in one pipeline, and checks all replies.
+fn send_for_swept_keys(
+    cluster: &Cluster,
+    node: usize,
+    command: &str,
+    expected: &str,
+) -> Result<()> {
+    let lines = Vec::from_iter((0..SWEPT_KEYS).map(|it| command.replace('#', &it.to_string())));
+    let answers = cluster.call(node, async |app| {
+        let at = tokio::time::Instant::now();
+        app.port().send(lines.into_iter().map(|commands| Request { at, commands }).collect()).await
+    })??;
+    let wrong = answers.iter().filter(|answer| answer.reply.to_string() != expected).count();
+    ensure!(wrong == 0, "{wrong} replies of {} to {command} are wrong", node_name(node));
+    Ok(())
 }
 
 fn send(cluster: &Cluster, node: usize, commands: &str, number: usize) -> Result<Answer> {

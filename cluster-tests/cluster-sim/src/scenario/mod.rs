@@ -135,6 +135,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
     Scenario { name: "minority-refuses", run: majority::cut },
     Scenario { name: "minority-misses", run: majority::reads_without_a_token },
+    Scenario { name: "minority-merges", run: majority::merge_of_two_voters },
     Scenario { name: "majority-returns", run: majority::crash_and_return },
     Scenario { name: "majority-changes", run: majority::changing_sides },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },

@@ -33,6 +33,7 @@ pub(crate) struct Lookup {
 /// What a command must find while records may exist outside of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
+    /// It must not have expired: the key may have been prolonged outside of the cluster.
     AnyRecord,
     /// Each may have further members of a set.
     AllRecords,
@@ -77,7 +78,7 @@ impl FoundRecords {
     }
 
     fn meets(&self, needs: Needs) -> bool {
-        !self.may_lack || (needs == Needs::AnyRecord && !self.records.is_empty())
+        !self.may_lack || (needs == Needs::AnyRecord && !self.is_missing_or_expired(self.asked))
     }
 }
 

@@ -53,7 +53,8 @@ impl<H: Host> Keyspace<H> {
             // Rule confirm-provisional (Q7).
             LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
             LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
-                (!local.may_have_missed(Duration::ZERO)).then(|| reply(None))
+                let is_certain = !local.may_lack() && !local.may_have_missed(Duration::ZERO);
+                is_certain.then(|| reply(None))
             }
             LocalString::OnlyRecord(_, data) if self.must_note_read(data) => None,
             LocalString::OnlyRecord(_, data) => Some(reply(Some(record::string(data)))),

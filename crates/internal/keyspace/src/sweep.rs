@@ -12,7 +12,7 @@ use crate::limits::{
     EMPTY_REUSED_MS, LEASE_RENEWED_AFTER, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS,
     THOROUGH_SWEEP_EVERY,
 };
-use crate::reading::Needs;
+use crate::reading::{Lookup, Needs};
 use crate::record::Record;
 use crate::sessions::{EXPIRED, RecordData};
 use crate::{Host, Key, Keyspace, Result, WeakKeyspace, record, upgrade};
@@ -87,7 +87,12 @@ impl<H: Host> Keyspace<H> {
     }
 
     pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
-        let mut entry = self.purge(key, self.look_up(key, Needs::AnyRecord).await?.entry).await?;
+        let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
+        // Rule unknown-is-not-absent (V16): an end would win over the expiry of the other cluster.
+        if !is_certain {
+            return Ok(());
+        }
+        let mut entry = self.purge(key, entry).await?;
         entry.empty.retain(|it| is_abandoned(&it.data, entry.now));
         self.end_all(&entry.empty, EXPIRED).await?;
         Box::pin(self.prolong(key, &entry)).await

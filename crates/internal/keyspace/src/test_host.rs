@@ -274,7 +274,8 @@ impl Host for TestHost {
                 .store()
                 .sessions_in(range.first..=range.last)
                 .any(|(_, record)| is_past_provisional_expiry(record, now));
-            let may_fetch = !self.has_copies || self.peer.is_some() || must_confirm;
+            let may_lack = node.expects_sessions(range.first, now);
+            let may_fetch = !self.has_copies || self.peer.is_some() || must_confirm || may_lack;
             assert!(may_fetch, "this node has all copies");
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
         });

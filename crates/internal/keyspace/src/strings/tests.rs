@@ -139,3 +139,20 @@ async fn bound_marker_spreads_ms() {
         assert_eq!(keys.get(KEY).await, Ok(None));
     }
 }
+
+/// Tests rule unknown-is-not-absent (V16): a minority meets the others again, and has yet to merge.
+#[tokio::test]
+async fn a_key_that_another_cluster_may_have_prolonged_is_neither_absent_nor_swept() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
+    host.with_node(|node, now| node.handle_other_cluster(now.plus(200)));
+    assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
+    for (reply, records) in [(Err(KeyspaceError::NotReady), 1), (Ok(None), 0)] {
+        host.advance_clock(Duration::from_millis(100));
+        assert_eq!(keys.get_local(KEY, |_| ()).is_some(), reply.is_ok());
+        assert_eq!(keys.get(KEY).await, reply);
+        keys.clean(KEY).await.unwrap();
+        assert_eq!(host.with_node(|node, _| node.store().sessions()), records);
+    }
+}

@@ -286,6 +286,7 @@ impl Node {
             return self.expire_requests(now);
         }
         self.cluster.handle_tick(now);
+        self.outside_holders.handle_tick(now);
         self.tick_handoff(now);
         self.tick_outbox(now);
         self.tick_repair(now);
