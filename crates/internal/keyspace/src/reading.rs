@@ -33,7 +33,6 @@ pub(crate) struct Lookup {
 /// What a command must find while records may exist outside of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
-    /// It must not have expired: the key may have been prolonged outside of the cluster.
     AnyRecord,
     /// Each may have further members of a set.
     AllRecords,
@@ -75,10 +74,6 @@ impl FoundRecords {
     fn time_to_judge(&self, now: Time) -> Time {
         let ends = self.records.iter().map(Record::end).filter(|end| self.asked < *end);
         ends.min().map_or(now, |end| now.min(end.minus(1)))
-    }
-
-    fn meets(&self, needs: Needs) -> bool {
-        !self.may_lack || (needs == Needs::AnyRecord && !self.is_missing_or_expired(self.asked))
     }
 }
 
@@ -193,15 +188,28 @@ impl<H: Host> Keyspace<H> {
             local = None;
         }
         let mut found = match local {
-            Some(found) if found.meets(needs) => found,
+            Some(found) if self.is_enough(&hash, &found, needs) => found,
             Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,
         };
         found.records.retain(|it| it.name() == key.name);
-        let is_certain = found.meets(needs);
+        let is_certain = self.is_enough(&hash, &found, needs);
         let time = found.time_to_judge(self.now());
         let entry = Entry::new(found.records, time);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
+    }
+
+    /// False if what the command needs may be outside of the cluster.
+    // Rule unknown-is-not-absent (V16).
+    fn is_enough(&self, hash: &KeyHash, found: &FoundRecords, needs: Needs) -> bool {
+        if !found.may_lack {
+            return true;
+        }
+        if needs == Needs::AllRecords || found.records.is_empty() {
+            return false;
+        }
+        // The majority may have prolonged the key. Any other node must go on with its rate limiters.
+        !(found.is_missing_or_expired(found.asked) && self.host().awaits_majority(hash.0.key()))
     }
 
     /// Asks the other owners for a key that this node lacks or has only as expired. Without their

@@ -88,7 +88,7 @@ impl<H: Host> Keyspace<H> {
 
     pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
         let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
-        // Rule unknown-is-not-absent (V16): an end would win over the expiry of the other cluster.
+        // Rule unknown-is-not-absent (V16): an end would win over the expiry of the majority.
         if !is_certain {
             return Ok(());
         }

@@ -251,6 +251,10 @@ impl Host for TestHost {
         self.node.lock().is_minority()
     }
 
+    fn awaits_majority(&self, _: SessionKey) -> bool {
+        self.node.lock().awaits_majority()
+    }
+
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
         self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
     }

@@ -167,7 +167,7 @@ pub(crate) struct OutsideHolders {
     pub(crate) other_cluster_until: Time,
     /// True while this node refuses writes. The majority may go on without it (rule V16).
     pub(crate) is_minority: bool,
-    /// The last tick at which it was true.
+    /// The last tick at which it was true, until this node has merged with the majority.
     last_minority: Option<Time>,
     /// What may yet return from logs (rule J7).
     pub(crate) unrestored: Unrestored,
@@ -221,10 +221,17 @@ impl OutsideHolders {
         }
     }
 
-    pub(crate) const fn handle_tick(&mut self, now: Time) {
+    pub(crate) fn handle_tick(&mut self, now: Time) {
         if self.is_minority {
             self.last_minority = Some(now);
+        } else if !self.has_just_regained_majority(now) && self.other_cluster_until <= now {
+            self.last_minority = None;
         }
+    }
+
+    /// See [`Node::awaits_majority`](crate::Node::awaits_majority).
+    pub(crate) const fn awaits_majority(&self) -> bool {
+        self.last_minority.is_some()
     }
 
     /// A heartbeat counts towards the majority before its sender's cluster is in sight.

@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use protocol::Node;
+use protocol::limits::AFTER_MINORITY_MS;
 use tokio::time::Instant;
 
 use super::*;
@@ -142,17 +144,36 @@ async fn bound_marker_spreads_ms() {
 
 /// Tests rule unknown-is-not-absent (V16): a minority meets the others again, and has yet to merge.
 #[tokio::test]
-async fn a_key_that_another_cluster_may_have_prolonged_is_neither_absent_nor_swept() {
+async fn a_key_that_the_majority_may_have_prolonged_is_neither_absent_nor_swept() {
     let host = TestHost::new();
     let keys = host.keyspace();
     keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
-    host.with_node(|node, now| node.handle_other_cluster(now.plus(200)));
+    host.with_node(|node, now| {
+        node.handle_minority(true);
+        node.handle_tick(now);
+        node.handle_minority(false);
+        node.handle_other_cluster(now.plus(4 * AFTER_MINORITY_MS));
+    });
     assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
     for (reply, records) in [(Err(KeyspaceError::NotReady), 1), (Ok(None), 0)] {
-        host.advance_clock(Duration::from_millis(100));
+        host.advance_clock(Duration::from_millis(2 * AFTER_MINORITY_MS));
+        host.with_node(Node::handle_tick);
         assert_eq!(keys.get_local(KEY, |_| ()).is_some(), reply.is_ok());
         assert_eq!(keys.get(KEY).await, reply);
         keys.clean(KEY).await.unwrap();
         assert_eq!(host.with_node(|node, _| node.store().sessions()), records);
     }
+    assert!(!host.with_node(|node, _| node.awaits_majority()));
+}
+
+#[tokio::test]
+async fn a_node_that_has_refused_nothing_lets_its_keys_expire_beside_another_cluster() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
+    host.with_node(|node, now| node.handle_other_cluster(now.plus(30_000)));
+    host.advance_clock(Duration::from_millis(100));
+    assert_eq!(keys.get(KEY).await, Ok(None));
+    keys.clean(KEY).await.unwrap();
+    assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
 }

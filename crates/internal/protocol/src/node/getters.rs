@@ -93,6 +93,14 @@ impl Node {
                 .is_some()
     }
 
+    /// True from a refusal for lack of a majority until no other cluster is in sight any more. The
+    /// copies of this node may then have expiries that the majority has replaced.
+    // Rule unknown-is-not-absent (V16).
+    #[must_use]
+    pub const fn awaits_majority(&self) -> bool {
+        self.outside_holders.awaits_majority()
+    }
+
     /// True if the other owners of the slot of `key` may have sessions from a time in which this
     /// node heard from no peer, and a request that `began` at this time should ask for them.
     #[must_use]
