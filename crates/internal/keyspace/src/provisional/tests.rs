@@ -98,6 +98,15 @@ async fn the_lagging_owner_does_not_call_the_key_absent() {
 }
 
 #[tokio::test]
+async fn a_logout_on_the_lagging_owner_finds_the_key_and_holds() {
+    let owners = Owners::after(ScriptEnd::SetsExpiry, set).await;
+    assert_eq!(owners.lagging.delete(KEY).await, Ok(true));
+    for keys in owners.caught_up() {
+        assert_eq!(keys.get(KEY).await, Ok(None));
+    }
+}
+
+#[tokio::test]
 async fn the_sweep_of_the_lagging_owner_keeps_the_key() {
     let owners = Owners::after(ScriptEnd::Succeeds, add_member).await;
     owners.lagging.clean(KEY).await.unwrap();

@@ -177,3 +177,19 @@ async fn a_node_that_has_refused_nothing_lets_its_keys_expire_beside_another_clu
     keys.clean(KEY).await.unwrap();
     assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
 }
+
+#[tokio::test]
+async fn just_after_a_refusal_only_the_logout_of_a_missing_key_waits() {
+    let host = TestHost::new();
+    let keys = host.keyspace();
+    host.with_node(|node, now| {
+        node.handle_minority(true);
+        node.handle_tick(now);
+        node.handle_minority(false);
+    });
+    set(&keys).await;
+    assert_eq!(keys.delete(KEY).await, Ok(true));
+    assert_eq!(keys.delete(KEY).await, Err(KeyspaceError::NotReady));
+    host.advance_clock(Duration::from_millis(AFTER_MINORITY_MS));
+    assert_eq!(keys.delete(KEY).await, Ok(false));
+}
