@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 10] = [
+const RELEASES: [ReleaseTraits; 11] = [
+    ReleaseTraits {
+        commit: "878def90d3b7a79fb3110b556fca9e5909e72cd0",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "244c1b343d71d622aeb7e051497ea8fdb407b28f",
         wire_version: 7,
