@@ -333,7 +333,9 @@ impl Session {
     }
 
     /// Why the session that the client named has ended; `None` if it has not ended, or no node
-    /// knows.
+    /// knows. After a timeout it is [`EndReason::Expired`], for a guest too, if the client has sent
+    /// the session's [token](Self::token). It is `None` again once the client has a new session, as
+    /// after "stay signed in".
     #[must_use]
     pub fn ended(&self) -> Option<EndReason> {
         self.working().found.ended()

@@ -60,10 +60,16 @@ impl Session {
             Ok(Loaded::Ended(tombstone)) => return Self::after_end(repository, id, tombstone),
             Ok(Loaded::NotFound) => {
                 let latest = repository.now().plus(2 * SKEW_MS_MAX);
-                if version_token.as_ref().is_some_and(|it| it.may_expire > latest) {
-                    repository.report_lost(key);
-                }
                 let mut working = empty_copy(repository);
+                match &version_token {
+                    Some(token) if token.may_expire > latest => repository.report_lost(key),
+                    // A timeout leaves no tombstone.
+                    Some(_) => {
+                        let ended = Some(EndReason::Expired);
+                        working.found.presence = Presence::Absent { ended, replaced_id: None };
+                    }
+                    None => {}
+                }
                 working.found.unknown = Some((key, version_token));
                 return Self::new(repository, working);
             }

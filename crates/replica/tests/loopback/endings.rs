@@ -1,6 +1,7 @@
 //! Ended sessions, and requests that are aborted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{Response, StatusCode};
 use replica::testing::Browser;
@@ -9,7 +10,9 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, COUNT, page, set_cookies, visited};
+use crate::support::{
+    BrowserExt as _, COUNT, advance_clocks, app, page, set_cookies, signed_in, visited, why_ended,
+};
 
 /// Promise P3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,4 +140,38 @@ async fn after_its_session_has_gone_a_browser_gets_another() {
     browser.ok(cluster.app(2), "/logout").await;
     assert_eq!(left.ok(cluster.app(3), "/incr").await, "1", "a new session");
     assert_eq!(left.ok(cluster.app(1), "/incr").await, "2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_visitor_learns_of_a_timeout_unless_a_refresh_token_signs_them_in_again() {
+    let nodes: [Replica; 3] = replica::testing::cluster().await.unwrap();
+    let mut ada = visited(&app(&nodes[0]), "/login?user=ada").await;
+    let mut remembered = visited(&app(&nodes[0]), "/remember").await;
+    assert_eq!(ada.ok(&page(&nodes[1], why_ended), "/").await, "None");
+    advance_clocks(&nodes, 3_600).await;
+    for node in &nodes {
+        let answer = ada.get(&page(node, why_ended), "/").await;
+        assert_eq!((answer.body().as_str(), set_cookies(&answer)), ("Some(Expired)", 0));
+    }
+    assert_eq!(remembered.ok(&page(&nodes[1], why_ended), "/").await, "None");
+    assert_eq!(remembered.ok(&app(&nodes[1]), "/whoami").await, "ada");
+
+    assert_eq!(ada.ok(&app(&nodes[2]), "/incr").await, "1", "a new session");
+    assert_eq!(ada.ok(&page(&nodes[2], why_ended), "/").await, "None");
+}
+
+#[tokio::test]
+async fn only_the_valid_token_of_a_session_shows_that_it_has_expired() {
+    let node = Replica::local_with("session.absolute_timeout = '30m'").await.unwrap();
+    let (ada, grace) = (signed_in(&node, "ada").await, signed_in(&node, "grace").await);
+    node.advance_clock(Duration::from_secs(3_600));
+    for (token, ended) in [
+        (ada.token(), Some(EndReason::Expired)),
+        (grace.token(), None),
+        (Some("forged".to_owned()), None),
+        (None, None),
+    ] {
+        let session = node.open(ada.id().unwrap(), token.as_deref()).await.unwrap();
+        assert_eq!(session.ended(), ended, "{token:?}");
+    }
 }

@@ -83,6 +83,10 @@ pub(crate) fn page<T: 'static>(node: &Replica, handler: impl Handler<T, ()>) -> 
     Router::new().route("/", get(handler)).layer(SessionLayer::new(node))
 }
 
+pub(crate) async fn why_ended(session: Session) -> String {
+    format!("{:?}", session.ended())
+}
+
 /// A typical web application.
 pub(crate) fn app(replica: &Replica) -> Router {
     type Pairs = Query<BTreeMap<String, String>>;

@@ -21,7 +21,7 @@ use tower::ServiceExt as _;
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, ID, TOKEN, page, reopen, signed_in, until, until_user_has, visited,
+    BrowserExt as _, ID, TOKEN, page, reopen, signed_in, until, until_user_has, visited, why_ended,
 };
 
 const ROLE: Register<String> = Register::new("role");
@@ -276,6 +276,7 @@ async fn a_lost_session_is_reported_once() {
     for _ in 0..2 {
         assert_eq!(ada.clone().ok(cluster.app(1), "/whoami").await, "nobody");
     }
+    assert_eq!(ada.ok(&page(cluster.node(1), why_ended), "/").await, "None", "it has not expired");
     assert_eq!(events.next().await.unwrap().kind, SessionEventKind::Lost);
     let further = tokio::time::timeout(Duration::from_millis(10), events.next());
     assert!(further.await.is_err(), "once");
