@@ -10,9 +10,11 @@ use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
-use replica::Replica;
+use replica::{Replica, Session, SessionLayer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tower::Layer as _;
+use tower_http::normalize_path::NormalizePathLayer;
 
 const METHODS: [&str; 5] = ["GET", "HEAD", "POST", "OPTIONS", "CONNECT"];
 const PATHS: [&str; 10] = [
@@ -143,7 +145,7 @@ async fn a_layer_changes_a_health_check_only_on_a_route_or_fallback_of_the_appli
             ("fallback", with_own_fallback(pages()), "200", of_layer),
             ("wildcard", pages().route("/{*rest}", get("wildcard")), "200", of_layer),
             ("own /live", pages().route("/live", get("own")), "200", of_layer),
-            ("own /health", pages().route("/health", get("own")), of_layer, of_layer),
+            ("own /health", pages().route("/health", get("own")), of_layer, "200"),
         ] {
             let server = under_replica(&node, layer(router)).await;
             for (path, status) in [("/health", health), ("/live", live), ("/live?a=b", live)] {
@@ -154,5 +156,45 @@ async fn a_layer_changes_a_health_check_only_on_a_route_or_fallback_of_the_appli
                 }
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn beside_an_own_health_route_the_node_answers_live_after_either_order_of_merging() {
+    let node = Replica::local().await.unwrap();
+    node.ready().await;
+    let own = pages().route("/health", get("own"));
+    for (layer, of_layer) in [(redirecting as fn(_) -> _, "303"), (failing, "502")] {
+        for (name, router, live) in [
+            ("routes", own.clone(), "200"),
+            ("fallback", with_own_fallback(own.clone()), of_layer),
+            ("wildcard", own.clone().route("/{*rest}", get("wildcard")), of_layer),
+            ("own /live", own.clone().route("/live", get("own")), of_layer),
+        ] {
+            let app: Router = layer(router);
+            let ready = node.health_routes_at("/ready");
+            for merged in [ready.clone().merge(app.clone()), app.merge(ready)] {
+                let server = under_replica(&node, merged).await;
+                for (path, status) in [("/health", of_layer), ("/ready", "200"), ("/live", live)] {
+                    let answer = ask(server, "GET", path).await;
+                    let expected = format!("HTTP/1.1 {status}");
+                    assert!(answer.starts_with(&expected), "{name}: {path}: {answer}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_router_inside_a_layer_is_served_as_a_fallback() {
+    let node = Replica::local().await.unwrap();
+    node.ready().await;
+    let whoami = async |session: Session| format!("signed in: {}", session.is_signed_in());
+    let pages = Router::new().route("/page", get(whoami)).layer(SessionLayer::new(&node));
+    let service = NormalizePathLayer::trim_trailing_slash().layer(pages);
+    let server = under_replica(&node, Router::new().fallback_service(service)).await;
+    for (path, body) in [("/page/", "signed in: false"), ("/health", "ok"), ("/live", "ok")] {
+        let answer = ask(server, "GET", path).await;
+        assert!(answer.ends_with(&format!("\n\n{body}")), "{path}: {answer}");
     }
 }

@@ -84,15 +84,18 @@ pub(super) struct Probes {
 
 impl Probes {
     pub(super) async fn new(replica: &Replica, app: &Router) -> Self {
-        let mut routes = app.clone();
-        if has_route(app, HEALTH).await {
+        let added = if has_route(app, HEALTH).await {
             tracing::info!(
                 "the application answers {HEALTH} itself: to tell a balancer when this node is \
                  ready or drains, use Replica::health there, or merge Replica::health_routes_at"
             );
+            Router::new()
         } else {
-            routes = routes.merge(replica.health_routes());
-        }
+            replica.health_routes()
+        };
+        // Even an empty router replaces the default fallback, so no layer sees a probe without a
+        // route.
+        let routes = app.clone().merge(added);
         Self { replica: replica.clone(), routes, answers_live: !has_route(app, LIVE).await }
     }
 
