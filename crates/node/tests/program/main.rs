@@ -15,6 +15,7 @@ mod everybody;
 mod lifecycle;
 mod open_files;
 mod operator;
+mod production;
 mod resp;
 mod risks;
 mod secrecy;
