@@ -5,7 +5,8 @@
 # The name of all objects. Default: that of the release. A change of it signs everybody out.
 fullnameOverride: ""
 
-# Your application. Required: a text such as my-service:1, or this table.
+# Your application. Required: a text such as my-service:1, or this table. Quote a numeric tag: Helm
+# reads 2.0 as 2.
 #image: {repository: my-service, tag: "1", pullPolicy: IfNotPresent}
 # Its HTTP port.
 port: 8080
