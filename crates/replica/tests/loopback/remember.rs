@@ -9,7 +9,9 @@ use replica::testing::Browser;
 use replica::{EndReason, Error, RefreshError, Replica, Session, SessionEventKind, SessionId};
 
 use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, MONTH, app, page, signed_in, until_user_has, visited};
+use crate::support::{
+    BrowserExt as _, MONTH, advance_clocks, app, page, signed_in, until, until_user_has, visited,
+};
 
 /// The name of the cookie, with the default configuration of tests.
 const COOKIE: &str = "session-refresh";
@@ -60,6 +62,32 @@ async fn a_remembered_visitor_is_signed_in_again_on_any_node_until_a_sign_out() 
     for app in &apps {
         assert_eq!(thief.clone().ok(app, "/whoami").await, "nobody");
     }
+}
+
+/// A refused form leaves the refresh token as it was, so the next session has the same id.
+// Tests rule creator-sets-header (A5).
+#[tokio::test]
+async fn a_resumed_session_outlasts_an_expired_copy_with_its_id() {
+    let (nodes, apps, mut browser) = remembered().await;
+    let has_only_token = |node: &Replica| node.status().sessions == 1;
+    close(&mut browser);
+    advance_clocks(&nodes, 3_600).await;
+    until("the first session expires", || nodes.iter().all(has_only_token)).await;
+    browser.expect(&apps[0], "/submit?csrf=x", StatusCode::FORBIDDEN).await;
+    until("n3 has the second session", || nodes[2].status().sessions == 2).await;
+
+    // A node whose clock is wrong forgets no session.
+    advance_clocks(&nodes[..2], 3_600).await;
+    until("the second session expires", || nodes[..2].iter().all(has_only_token)).await;
+    until("n3 doubts its clock", || nodes[2].status().clock_fault).await;
+    assert_eq!(nodes[2].status().sessions, 2);
+
+    assert_eq!(browser.ok(&apps[0], "/whoami").await, "ada");
+    let id = browser.cookies["session"].clone();
+    for (count, app) in (1..).zip(apps.iter().rev()) {
+        assert_eq!(browser.ok(app, "/incr").await, count.to_string());
+    }
+    assert_eq!(browser.cookies["session"], id);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 use session::reserved::{MADE_FROM, REFRESH_TOKEN};
 use session::{
-    Delta, DeltaBody, EndReason, HybridClock, HybridTime, Incarnation, Session, SessionFragment,
-    SessionKey, Slot, Time, Tombstone, VersionVector,
+    Delta, DeltaBody, EndReason, HybridClock, HybridTime, Incarnation, SKEW_MS_MAX, Session,
+    SessionFragment, SessionHeader, SessionKey, Slot, Time, Tombstone, VersionVector, purge_after,
 };
 
 pub use digest::Digest;
@@ -249,10 +249,22 @@ impl Store {
             Some(StateRef::Ended(tombstone)) => return ApplyOutcome::Ended(tombstone),
             Some(StateRef::Alive(session)) => session,
         };
+        let other_header = change.header.as_ref().filter(|header| **header != session.header);
+        // Rule creator-sets-header (A5): an id may return after its session has expired, and the
+        // owners do not forget that session at the same moment.
+        if let Some(header) = other_header
+            && succeeds(header, &session.header, session.last_access)
+        {
+            self.forget_session(index, key);
+            return self.create(index, key, change, now);
+        }
         if session.is_past_deadline(now) {
             return ApplyOutcome::Expired;
         }
-        if let Some(header) = change.header.as_ref().filter(|header| **header != session.header) {
+        if let Some(header) = other_header {
+            if succeeds(&session.header, header, change.last_access) {
+                return ApplyOutcome::Expired;
+            }
             let tombstone = session.conflict_with(header);
             self.put_tombstone(index, key, tombstone);
             return ApplyOutcome::Merged(Effect::Ended);
@@ -402,6 +414,13 @@ impl Store {
         None
     }
 
+    /// Removes an expired session without a tombstone, and returns it.
+    fn forget_session(&mut self, index: usize, key: SessionKey) -> Option<Box<Session>> {
+        let (session, edition) = self.remove(index, key)?;
+        self.slots[index].forget(session.header.created.hlc, edition);
+        Some(session)
+    }
+
     /// Updates everything derived after a tombstone was removed.
     fn note_removed(&mut self, index: usize, key: SessionKey, tombstone: Tombstone) {
         self.bytes -= TOMBSTONE_BYTES;
@@ -475,6 +494,13 @@ impl Store {
     pub fn recomputed_root(&self) -> Digest {
         self.iter().fold(Digest::default(), |root, (key, state)| root.toggle(self.hash(key, state)))
     }
+}
+
+/// True if the session with the header `new` began when a node with the earliest clock could have
+/// forgotten the session `old`. It does not depend on this node's clock, so all owners agree.
+fn succeeds(new: &SessionHeader, old: &SessionHeader, old_last_access: Time) -> bool {
+    new.created > old.created
+        && new.created.hlc.time().plus(2 * SKEW_MS_MAX) >= purge_after(old, old_last_access)
 }
 
 #[cfg(test)]

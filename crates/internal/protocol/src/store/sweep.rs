@@ -39,8 +39,7 @@ impl Store {
                 self.due.insert((next, key));
                 continue;
             }
-            if let Some((session, edition)) = self.remove(index, key) {
-                self.slots[index].forget(session.header.created.hlc, edition);
+            if let Some(session) = self.forget_session(index, key) {
                 expired.push((key, session));
             }
         }

@@ -56,6 +56,27 @@ fn expired_and_future_sessions_are_not_merged() {
     assert_eq!(store.apply(over, NOW), ApplyOutcome::Merged(Effect::Ended));
 }
 
+/// Tests rule creator-sets-header (A5), with the copies arriving in both orders.
+#[test]
+fn a_session_succeeds_another_under_its_key_only_if_that_has_expired() {
+    let old = written(session(1, NOW), 1, NOW, 5);
+    let idle = old.purge_after().minus(2 * SKEW_MS_MAX);
+    for (created, succeeds) in [(NOW.plus(1), false), (idle.minus(1), false), (idle, true)] {
+        let new = session(2, created);
+        for copies in [[&old, &new], [&new, &old]] {
+            let mut store = store();
+            for copy in copies {
+                store.apply(whole(copy, key(0, 0)), created);
+            }
+            let conflict = StateRef::Ended(old.conflict_with(&new.header));
+            let expected = if succeeds { StateRef::Alive(&new) } else { conflict };
+            assert_eq!(store.get(key(0, 0)), Some(expected), "{created:?}");
+            assert_eq!(store.root(), store.recomputed_root());
+            assert_eq!(store.sessions(), usize::from(succeeds));
+        }
+    }
+}
+
 /// Tests rule no-write-after-end (D4): no live session replaces a tombstone.
 #[test]
 fn a_tombstone_is_not_replaced() {
