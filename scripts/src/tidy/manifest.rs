@@ -11,7 +11,7 @@ use super::tree::{File, Tree};
 const EDGES: [(&str, &[&str]); 25] = [
     ("session", &[]),
     ("protocol", &["session"]),
-    ("transport", &[]),
+    ("transport", &["support"]),
     ("membership-machine", &["session", "protocol"]),
     ("membership", &["session", "protocol", "membership-machine"]),
     ("mutation", &[]),
