@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, Members};
-use crate::support::{BrowserExt as _, until, until_health_says, visited};
+use crate::support::{BrowserExt as _, until, until_health_says, until_ready, visited};
 
 /// Each session has one backup.
 const BACKUPS: &str = "replication = { mode = \"primary-backup\", backups = 1 }\n";
@@ -238,7 +238,7 @@ async fn clusters_that_meet_keep_the_sessions_of_both() {
     let mut visitors = Vec::new();
     for number in [1, 2] {
         start_with_seeds(&mut cluster, number, &[number]).await;
-        cluster.node(number).ready().await;
+        until_ready(cluster.node(number)).await;
         visitors.push((visited(cluster.app(number), "/login?user=ada").await, 0));
     }
     start_with_seeds(&mut cluster, 3, &[1, 2]).await;
@@ -276,7 +276,7 @@ async fn a_rolling_restart_with_other_copies_changes_the_cluster_at_its_end() {
 async fn the_last_member_hands_its_sessions_to_a_node_that_has_yet_to_join() {
     let mut cluster = Cluster::new(Members::Agreed, 2, "");
     start_with_seeds(&mut cluster, 1, &[1]).await;
-    cluster.node(1).ready().await;
+    until_ready(cluster.node(1)).await;
     let mut visitors = vec![(visited(cluster.app(1), "/login?user=ada").await, 0)];
     let (resume, resumed) = mpsc::channel();
     let late = start_and_freeze(config_with_seeds(&cluster, 2, &[1]), resumed).await;

@@ -6,16 +6,20 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use axum::Router;
-use replica::config::{ConfigError, EndpointError, Fault, Problem, Program, generate_token_key};
+use replica::config::{Program, generate_token_key};
 use replica::testing::Browser;
-use replica::{Config, PeerStatus, Replica, StartError};
+use replica::{Config, PeerStatus, Replica};
 use tempfile::TempDir;
+use test_support::ports::free_udp_ports;
 use transport::issue::{Ca, CertAndKey, Validity};
 
-use crate::support::{app, until, visited};
+use crate::support::{app, until, until_ready, visited};
 
-/// Lets the system choose a port. Nodes accept a valid certificate from any address.
-pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
+/// An address that no other node gets, not even after a crash. The system would assign a freed port
+/// again, and the peers that still dial it would meet a stranger there, or themselves.
+pub(crate) fn unused_address() -> String {
+    free_udp_ports(1).unwrap()[0].to_string()
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Members {
@@ -74,7 +78,7 @@ impl Cluster {
         let ada = visited(cluster.app(2), "/login?user=ada").await;
         cluster.crash(2);
         cluster.restart(1).await;
-        cluster.node(1).ready().await;
+        until_ready(cluster.node(1)).await;
         (cluster, ada)
     }
 
@@ -82,31 +86,22 @@ impl Cluster {
     pub(crate) fn new(members: Members, count: usize, extra: &str) -> Self {
         let folder = TempDir::new().unwrap();
         write_secrets(folder.path(), count);
-        let sockets: Vec<_> = (0..count).map(|_| UdpSocket::bind(ANY_PORT).unwrap()).collect();
-        let addresses = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
         Self {
             members,
             program: Program::Application,
             extra: extra.to_owned(),
-            addresses,
+            addresses: free_udp_ports(count).unwrap(),
             running: BTreeMap::new(),
             folder,
         }
     }
 
     async fn start_all(members: Members, count: usize, extra: &str, program: Program) -> Self {
-        // Another process may take a free port before it is bound here.
-        'attempt: loop {
-            let mut cluster = Self { program, ..Self::new(members, count, extra) };
-            for number in 1..=count {
-                match cluster.try_start_node(number).await {
-                    Ok(()) => {}
-                    Err(StartError::Config(error)) if is_in_use(&error) => continue 'attempt,
-                    Err(error) => panic!("{error}"),
-                }
-            }
-            return cluster;
+        let mut cluster = Self { program, ..Self::new(members, count, extra) };
+        for number in 1..=count {
+            cluster.start_node(number).await;
         }
+        cluster
     }
 
     pub(crate) fn config(&self, number: usize, listen: &str, data_dir: &str) -> Config {
@@ -134,7 +129,8 @@ impl Cluster {
     /// Starts a node at its own address, with its own directory.
     pub(crate) async fn start_node(&mut self, number: usize) {
         self.until_port_is_free(number).await;
-        self.try_start_node(number).await.unwrap();
+        let (listen, data_dir) = (self.address(number).to_string(), format!("data-n{number}"));
+        self.insert(number, Replica::start(self.config(number, &listen, &data_dir)).await.unwrap());
     }
 
     /// The socket of a node closes a moment after its crash or stop.
@@ -142,15 +138,9 @@ impl Cluster {
         until("the port is free", || UdpSocket::bind(self.address(number)).is_ok()).await;
     }
 
-    async fn try_start_node(&mut self, number: usize) -> Result<(), StartError> {
-        let (listen, data_dir) = (self.address(number).to_string(), format!("data-n{number}"));
-        self.insert(number, Replica::start(self.config(number, &listen, &data_dir)).await?);
-        Ok(())
-    }
-
     /// Starts another process with the certificate of a node, as if its files were copied.
     pub(crate) async fn start_twin(&self, number: usize) -> Replica {
-        Replica::start(self.config(number, ANY_PORT, "data-twin")).await.unwrap()
+        Replica::start(self.config(number, &unused_address(), "data-twin")).await.unwrap()
     }
 
     pub(crate) fn insert(&mut self, number: usize, node: Replica) {
@@ -239,11 +229,6 @@ impl Cluster {
     pub(crate) fn counted(&self, name: &str) -> u64 {
         self.nodes().map(|node| node.status().counters[name]).sum()
     }
-}
-
-fn is_in_use(error: &ConfigError) -> bool {
-    let in_use = |fault| matches!(fault, &Fault::Start(EndpointError::InUse { .. }));
-    error.problems().iter().map(Problem::fault).any(in_use)
 }
 
 /// Writes the certificates and token keys of a cluster.

@@ -15,7 +15,7 @@ use transport::{
     PeerAddress, RevocationPaths,
 };
 
-use crate::cluster::{ANY_PORT, Cluster};
+use crate::cluster::{Cluster, unused_address};
 use crate::support::{BrowserExt as _, COUNT, until, visited};
 
 /// A process that acts as the member n3 but sends what the test wants.
@@ -122,7 +122,7 @@ impl Impostor {
 
 /// Uses a port of its own: members accept connections from any address with a valid certificate.
 fn config(cluster: &Cluster, hello: Bytes) -> EndpointConfig {
-    let config = cluster.config(3, ANY_PORT, "");
+    let config = cluster.config(3, &unused_address(), "");
     let peer = |(name, address): (&NodeName, &Address)| PeerAddress {
         name: name.clone(),
         address: address.to_string(),

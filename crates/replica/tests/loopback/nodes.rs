@@ -8,7 +8,7 @@ use replica::{Health, Replica};
 
 use crate::cluster::Cluster;
 use crate::support::{
-    BrowserExt as _, COUNT, ID, app, set_cookies, until, until_health_says, visited,
+    BrowserExt as _, COUNT, ID, app, set_cookies, until, until_health_says, until_ready, visited,
 };
 
 /// Promise P7: a restarted node finds its sessions before and after it has caught up.
@@ -23,7 +23,7 @@ async fn a_node_that_crashes_and_starts_again_keeps_its_sessions() {
     cluster.restart(1).await;
     assert_eq!(browsers[0].ok(cluster.app(1), "/whoami").await, "u0", "fetched from a peer");
     browsers[1].ok(cluster.app(1), "/incr").await;
-    cluster.node(1).ready().await;
+    until_ready(cluster.node(1)).await;
     assert_eq!(cluster.node(1).health(), Health::Ready);
     cluster.settled().await;
     for (number, browser) in browsers.iter_mut().enumerate() {
@@ -164,7 +164,7 @@ async fn a_second_process_of_one_name_waits_until_the_first_has_ended() {
         assert_eq!(browser.ok(cluster.app(number), "/incr").await, number.to_string());
     }
     cluster.crash(1);
-    twin.ready().await;
+    until_ready(&twin).await;
     until("it serves", || twin.health() == Health::Ready).await;
     assert_eq!(browser.ok(&app(&twin), "/incr").await, "4");
 }

@@ -10,7 +10,9 @@ use replica::{Config, Health, RefreshError, Replica};
 use tempfile::TempDir;
 
 use crate::cluster::Cluster;
-use crate::support::{BrowserExt as _, ID, MONTH, app, until, until_health_says, visited};
+use crate::support::{
+    BrowserExt as _, ID, MONTH, app, until, until_health_says, until_ready, visited,
+};
 
 const LOGS: &str = "persistence.dir = 'logs'\n";
 const BACKUPS: &str = "replication = { mode = 'primary-backup', backups = 1 }\n";
@@ -125,7 +127,7 @@ async fn a_crash_right_after_a_login_does_not_take_both_sessions() {
 async fn a_write_reaches_the_disk_by_itself_and_time_goes_on_counting() {
     let dir = TempDir::new().unwrap();
     let node = local(dir.path()).await;
-    node.ready().await;
+    until_ready(&node).await;
     let syncs = || node.status().persistence.unwrap().syncs;
     let mut ada = visited(&app(&node), "/login?user=ada").await;
     let bytes = || node.status().persistence.unwrap().bytes;

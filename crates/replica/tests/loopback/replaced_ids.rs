@@ -16,7 +16,7 @@ use tokio::sync::Barrier;
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, COUNT, THEME, app, page, set_cookies, until_user_has, visited,
+    BrowserExt as _, COUNT, THEME, app, page, set_cookies, until_ready, until_user_has, visited,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -218,7 +218,7 @@ async fn a_form_with_only_the_first_part_of_its_token_is_valid() {
     for number in [1, 2] {
         cluster.start_node(number).await;
     }
-    cluster.node(1).ready().await;
+    until_ready(cluster.node(1)).await;
     let app = cluster.app(1);
     let mut browser = visited(app, "/remember").await;
     let token = browser.ok(app, "/form").await;

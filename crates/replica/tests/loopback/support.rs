@@ -43,6 +43,12 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
+/// [`Replica::ready`] with a time limit.
+pub(crate) async fn until_ready(node: &Replica) {
+    let is_ready = tokio::time::timeout(TIME_LIMIT, node.ready()).await.is_ok();
+    assert!(is_ready, "{} is not ready in {TIME_LIMIT:?}: {}", node.name(), node.health());
+}
+
 /// Waits until this node finds that many sessions of a user.
 pub(crate) async fn until_user_has(node: &Replica, user: &str, count: usize) {
     let deadline = tokio::time::Instant::now() + TIME_LIMIT;

@@ -6,12 +6,14 @@ pub mod operator;
 pub mod server;
 
 use std::net::{SocketAddr, UdpSocket};
+use std::panic::Location;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use tempfile::TempDir;
+use test_support::ports::free_udp_ports;
 use tokio::time::timeout;
 use transport::hostile::HostileConnection;
 use transport::issue::{Ca, CertAndKey, FileAccess, Validity, write_new};
@@ -62,6 +64,11 @@ pub fn short_connect_timeout(config: &mut EndpointConfig) {
 /// A timeout that a test waits for, but only after a handshake that must succeed on a busy machine.
 pub fn tolerable_connect_timeout(config: &mut EndpointConfig) {
     config.limits.connect_timeout = Duration::from_secs(2);
+}
+
+/// An address that no other test gets. Peers go on dialling the address of a node that has ended.
+pub fn unused_address() -> SocketAddr {
+    free_udp_ports(1).unwrap()[0]
 }
 
 /// A bound socket that never answers, so that no other process has its port.
@@ -119,7 +126,7 @@ impl Cluster {
     /// Configuration of a node without peers.
     pub fn config(&self, name: &str) -> EndpointConfig {
         EndpointConfig {
-            listen: LOOPBACK.parse().unwrap(),
+            listen: unused_address(),
             identity: Identity::load(&self.paths(name), self.ca.cluster()).unwrap(),
             hello: Bytes::from(format!("hello of {name}")),
             peers: Vec::new(),
@@ -241,13 +248,15 @@ impl Node {
 
     /// Waits until the counters match.
     pub async fn counted(&self, wanted: impl Fn(&Counters) -> bool) {
-        until(|| wanted(&self.counters())).await;
+        let matches = holds_in_time(|| wanted(&self.counters())).await;
+        assert!(matches, "{}: timed out with {:?}", self.name, self.counters());
     }
 
     /// Waits until the error of the first peer contains this text.
     pub async fn reports(&self, text: &str) {
         let error = || self.endpoint.status().remove(0).last_error;
-        until(|| error().is_some_and(|error| error.contains(text))).await;
+        let matches = holds_in_time(|| error().is_some_and(|error| error.contains(text))).await;
+        assert!(matches, "{}: timed out waiting for {text:?}, with {:?}", self.name, error());
     }
 
     /// Connects with these credentials. The node must refuse the connection for this reason.
@@ -262,7 +271,7 @@ impl Node {
         let connected =
             HostileConnection::connect_with(self.address(), credentials, protocol).await;
         if let Ok(connection) = connected {
-            connection.closed().await;
+            timeout(TIME_LIMIT, connection.closed()).await.expect("the connection stays open");
         }
         self.counted(|counters| counters.refused(why) == before + 1).await;
         assert_eq!(self.counters().links_up, 0);
@@ -312,11 +321,19 @@ pub fn assert_one_link(nodes: [&Node; 2]) {
 }
 
 /// Waits for a condition that causes no event.
-pub async fn until(condition: impl Fn() -> bool) {
+#[track_caller]
+pub fn until(condition: impl Fn() -> bool) -> impl Future<Output = ()> {
+    let caller = Location::caller();
+    async move {
+        assert!(holds_in_time(condition).await, "timed out waiting for the condition at {caller}");
+    }
+}
+
+async fn holds_in_time(condition: impl Fn() -> bool) -> bool {
     let poll = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(TIME_LIMIT, poll).await.expect("timed out waiting for the condition");
+    timeout(TIME_LIMIT, poll).await.is_ok()
 }

@@ -1,6 +1,6 @@
 //! A server that breaks the rules on purpose.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use transport::issue::CertAndKey;
 
-use super::{LANES, operator};
+use super::{LANES, operator, unused_address};
 
 /// The application protocol that asks which node is at an address.
 const IDENTIFY: &[u8] = b"replica-identify/1";
@@ -69,7 +69,7 @@ impl HostileServer {
         tls.alpn_protocols = vec![LANES.to_vec(), IDENTIFY.to_vec(), operator::PROTOCOL.to_vec()];
         let tls = QuicServerConfig::try_from(tls)?;
         let config = ServerConfig::with_crypto(Arc::new(tls));
-        let endpoint = quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into())?;
+        let endpoint = quinn::Endpoint::server(config, unused_address())?;
         let accepting = endpoint.clone();
         tokio::spawn(async move {
             while let Some(incoming) = accepting.accept().await {
