@@ -38,7 +38,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -58,6 +58,9 @@ use crate::session::Session;
 
 /// How often a new cluster is checked for readiness.
 const READY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Nodes connect within seconds, even on a busy machine. A test should fail rather than hang.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Sends requests to a router without a network, and keeps the cookies of the responses. Each
 /// request may go to another node. It follows no redirect. See the [example](self).
@@ -180,7 +183,8 @@ impl Browser {
 /// The system provides no random numbers or no local UDP port.
 ///
 /// # Panics
-/// Outside of a tokio runtime with time and I/O enabled.
+/// Outside of a tokio runtime with time and I/O enabled, or if the nodes do not connect within two
+/// minutes.
 pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
     // The system chooses each port when the node starts. Until then, an unused port is the
     // placeholder. One of two nodes knows the other's address, which is enough for a connection.
@@ -193,10 +197,22 @@ pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
         members.insert(name, node.local_addr());
         nodes.push(node);
     }
-    while !nodes.iter().all(is_connected) {
+    await_connections(&nodes, CONNECT_TIMEOUT).await;
+    Ok(nodes.try_into().expect("one node for each member"))
+}
+
+/// The timeout is real time, because a paused clock jumps while datagrams are on their way.
+async fn await_connections(nodes: &[Replica], timeout: Duration) {
+    let started = Instant::now();
+    while let Some(node) = nodes.iter().find(|node| !is_connected(node)) {
+        assert!(
+            started.elapsed() < timeout,
+            "{} has not reached the other nodes in {timeout:?} ({}). Check that UDP works on 127.0.0.1.",
+            node.name(),
+            node.health()
+        );
         tokio::time::sleep(READY_INTERVAL).await;
     }
-    Ok(nodes.try_into().expect("one node for each member"))
 }
 
 fn is_connected(node: &Replica) -> bool {
@@ -215,5 +231,24 @@ impl Replica {
         driver.clock.advance(by);
         driver.peers.cluster().liveness.forget_offsets();
         driver.idle_period.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    #[should_panic = "n1 has not reached the other nodes"]
+    async fn bound_connect_timeout() {
+        let [first, second] = cluster().await.unwrap();
+        drop(second);
+        let has_noticed = async {
+            while is_connected(&first) {
+                tokio::time::sleep(READY_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, has_noticed).await.unwrap();
+        await_connections(&[first], Duration::ZERO).await;
     }
 }
