@@ -25,6 +25,7 @@ pub fn build_optimised() -> Result<NodeProgram> {
     let target = program.ancestors().nth(2).context("this program has no target folder")?;
     let mut build = cargo();
     build.args(["build", "--quiet", "--release", "-p", "replica-node"]);
-    process::run(build.env("CARGO_TARGET_DIR", target)).context("cannot build replica-node")?;
+    process::run_build(build.env("CARGO_TARGET_DIR", target))
+        .context("cannot build replica-node")?;
     Ok(NodeProgram::at(target.join("release/replica-node")))
 }

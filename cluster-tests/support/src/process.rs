@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use parking_lot::Mutex;
@@ -27,6 +28,12 @@ const ERROR_LINES_SHOWN: usize = 200;
 const LOG_FOLDER: &str = "CLUSTER_TESTS_LOGS";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The slowest commands, such as a drain or a rollout, end or give up within ten minutes.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// Covers an optimised build from cold, on a busy machine.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 
 /// Unit of the times in `/proc`: Linux reports them in hundredths of a second.
 const MS_PER_TICK: u64 = 10;
@@ -71,8 +78,9 @@ impl Process {
     /// Waits for a line of standard output that contains `text`.
     pub fn wait_for_line(&self, text: &str) -> Result<String> {
         let output = self.output.lock();
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let line = output.recv_timeout(TIMEOUT);
+            let line = output.recv_timeout(deadline.saturating_duration_since(Instant::now()));
             let line = line.map_err(|_| anyhow!("no line with {text:?}:\n{}", self.errors()))?;
             if line.contains(text) {
                 return Ok(line);
@@ -188,10 +196,53 @@ impl Drop for Process {
 
 /// Runs a command to its end and returns its output. Fails unless its exit status is 0.
 pub fn run(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
+    run_within(command, COMMAND_TIMEOUT)
+}
+
+/// Like [`run`], for a command without input that compiles or installs programs.
+pub fn run_build(command: &mut Command) -> Result<String> {
+    run_within(command.stdin(Stdio::null()), BUILD_TIMEOUT)
+}
+
+/// Runs a command to its end, whatever its exit status.
+pub fn output(command: &mut Command) -> Result<Output> {
+    output_within(command, COMMAND_TIMEOUT)
+}
+
+fn run_within(command: &mut Command, timeout: Duration) -> Result<String> {
+    let output = output_within(command, timeout)?;
     let (status, errors) = (output.status, String::from_utf8_lossy(&output.stderr));
     ensure!(status.success(), "{command:?} ended with {status}: {}", errors.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn output_within(command: &mut Command, timeout: Duration) -> Result<Output> {
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
+    let stdout = read_to_end(child.stdout.take().expect("it is piped"));
+    let stderr = read_to_end(child.stderr.take().expect("it is piped"));
+    let poll = || {
+        let is_read = stdout.is_finished() && stderr.is_finished();
+        if is_read { child.try_wait().transpose() } else { None }
+    };
+    let status = wait_for_within(&format!("{command:?} ends"), timeout, POLL_INTERVAL, poll);
+    if status.is_err() {
+        child.kill()?;
+        child.wait()?;
+    }
+    Ok(Output {
+        status: status??,
+        stdout: stdout.join().expect("reading does not panic")?,
+        stderr: stderr.join().expect("reading does not panic")?,
+    })
+}
+
+fn read_to_end(mut stream: impl Read + Send + 'static) -> JoinHandle<std::io::Result<Vec<u8>>> {
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    })
 }
 
 fn log_file(id: u32) -> Result<Option<File>> {
@@ -224,6 +275,15 @@ fn is_stopped(stat: &std::path::Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(unix)]
+    #[test]
+    fn a_command_that_does_not_end_in_time_is_named() {
+        let error = run_within(Command::new("sleep").arg("600"), Duration::ZERO).unwrap_err();
+        assert_eq!(error.to_string(), r#"timed out after 0ns: "sleep" "600" ends"#);
+        let more_than_a_pipe = run(Command::new("seq").arg("100000")).unwrap();
+        assert_eq!(more_than_a_pipe.lines().count(), 100_000);
+    }
 
     #[test]
     fn cpu_times_follow_a_name_with_any_characters() {

@@ -98,7 +98,9 @@ pub fn cargo() -> Command {
 /// `cargo test --workspace` has built them already.
 pub fn build_examples(names: &[&str]) -> Result<PathBuf> {
     let examples = names.iter().map(|name| format!("--example={name}"));
-    process::run(cargo().args(["build", "--quiet", "--offline", "--workspace"]).args(examples))?;
+    process::run_build(
+        cargo().args(["build", "--quiet", "--offline", "--workspace"]).args(examples),
+    )?;
     // target/PROFILE/deps/TEST
     let test = std::env::current_exe()?;
     Ok(test.ancestors().nth(3).context("no target folder")?.join("debug/examples"))

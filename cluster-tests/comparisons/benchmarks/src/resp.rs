@@ -62,7 +62,7 @@ type Measure<'a> = &'a dyn Fn(usize) -> Result<f64>;
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
-    process::run(Command::new("bash").args([INSTALL, "--install-python"]))?;
+    process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
     let (cluster, ports) = start_cluster()?;
     let (_alone, addresses) = start_redis(1)?;

@@ -43,7 +43,9 @@ pub fn check(release: &Release) -> Result<String> {
     let items = mixed.join("crates/replica-stores/examples/released_items.rs");
     copy(&mixed.join("cluster-tests/processes/released_items.rs"), &items)?;
     targets.push("--example=released_items".to_owned());
-    process::run(release.cargo("check", &mixed).arg("--message-format=short").args(&targets))?;
+    process::run_build(
+        release.cargo("check", &mixed).arg("--message-format=short").args(&targets),
+    )?;
     Ok(format!("{} programs compile", targets.len()))
 }
 

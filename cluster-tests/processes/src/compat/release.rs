@@ -168,7 +168,7 @@ impl Release {
                 fs::copy(self.workspace.join("Cargo.lock"), self.source().join("Cargo.lock"))?;
                 build.arg("--features=redis/connection-manager");
             }
-            process::run(&mut build).context("cannot build the release")?;
+            process::run_build(&mut build).context("cannot build the release")?;
         }
         Ok(NodeProgram::at(program))
     }

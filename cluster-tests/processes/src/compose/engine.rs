@@ -167,5 +167,5 @@ fn run(command: &[&str], variables: &[(&str, String)]) -> Result<String> {
 fn execute(args: &[&str], variables: &[(&str, String)]) -> Result<String> {
     let mut command = Command::new("timeout");
     command.args(["--foreground", TIMEOUT_S]).args(args).stdin(Stdio::null());
-    process::run(command.envs(variables.iter().cloned()))
+    process::run_build(command.envs(variables.iter().cloned()))
 }

@@ -89,7 +89,7 @@ pub(super) fn compile_node(folders: &BuildFolders, folder: &Path) -> Result<()> 
     std::fs::create_dir_all(folder)?;
     let mut script = folders.script("scripts/packaging/static.sh");
     script.arg(PROFILE).arg(folder.join("replica-node"));
-    process::run(&mut script).context("cannot build replica-node").map(drop)
+    process::run_build(&mut script).context("cannot build replica-node").map(drop)
 }
 
 /// As the tests build it.
@@ -107,7 +107,7 @@ fn compile(folders: &BuildFolders, program: &str, arguments: &[&str]) -> Result<
         .args(arguments)
         .current_dir(&folders.cluster_tests)
         .env("CARGO_TARGET_DIR", &folders.target);
-    process::run(&mut command).with_context(|| format!("cannot build {program}"))?;
+    process::run_build(&mut command).with_context(|| format!("cannot build {program}"))?;
     Ok(folders.target.join("debug").join(program))
 }
 

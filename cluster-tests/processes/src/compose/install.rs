@@ -52,7 +52,7 @@ pub(super) fn install(
         run.status.step("building the files");
         let image = scope.name_of("node");
         let mut dist = folders.script("scripts/dist.sh");
-        process::run(
+        process::run_build(
             dist.args(["--profile", PROFILE, "--image", &image, "--out"]).arg(&downloads),
         )?;
         // Only the file may bring it back.

@@ -24,7 +24,7 @@ pub fn run_ok<I: AsRef<OsStr>>(args: impl IntoIterator<Item = I>) -> String {
 
 /// Runs a command that must fail with status 1 and one line on standard error.
 pub fn refused(command: &mut Command) -> String {
-    let output = command.output().unwrap();
+    let output = process::output(command).unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert_eq!(errors.lines().count(), 1, "{errors}");

@@ -31,7 +31,7 @@ impl Api {
         run.status.step("making the images");
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/images.sh");
         let node = run.program.command(["run"]);
-        process::run(Command::new("bash").arg(script).arg(node.get_program()))?;
+        process::run_build(Command::new("bash").arg(script).arg(node.get_program()))?;
         Ok(Self { folder: folder.into() })
     }
 
