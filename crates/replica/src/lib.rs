@@ -112,7 +112,7 @@ pub use session::plan::Attributes;
 pub use session::refresh_token::{RefreshToken, Refreshed};
 pub use session::sign_in::SignIn;
 pub use session::users::{EndedAll, ParseHandleError, SessionHandle, SessionSummary};
-pub use signal::shutdown_signal;
+pub use signal::{shutdown_signal, shutdown_signal_with};
 pub use status::health::Health;
 pub use status::network::{LaneStatus, NetworkStatus};
 pub use status::risks::{Risk, RiskKind};

@@ -28,8 +28,17 @@ static IS_STOPPED_FROM_TERMINAL: AtomicBool = AtomicBool::new(false);
 /// # Panics
 /// If the process cannot listen for signals.
 pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
+    shutdown_signal_with(|| ())
+}
+
+/// Like [`shutdown_signal`], and calls `before_exit` when a second signal ends the process.
+///
+/// # Panics
+/// If the process cannot listen for signals.
+#[doc(hidden)]
+pub fn shutdown_signal_with(before_exit: fn()) -> impl Future<Output = ()> + Send + 'static {
     let (first, signalled) = oneshot::channel();
-    listen(first).expect("cannot listen for signals");
+    listen(first, before_exit).expect("cannot listen for signals");
     async {
         // The thread drops the sender only by using it.
         let _ = signalled.await;
@@ -43,17 +52,17 @@ pub(crate) fn is_stopped_from_terminal() -> bool {
 }
 
 /// Uses a thread and a runtime of its own, because those of the application may be blocked.
-fn listen(first: oneshot::Sender<()>) -> io::Result<()> {
+fn listen(first: oneshot::Sender<()>, before_exit: fn()) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let signals = {
         let _context = runtime.enter();
         StopSignals::listen()?
     };
     let thread = std::thread::Builder::new().name("replica-signals".to_owned());
-    thread.spawn(move || runtime.block_on(handle(signals, first))).map(drop)
+    thread.spawn(move || runtime.block_on(handle(signals, first, before_exit))).map(drop)
 }
 
-async fn handle(mut signals: StopSignals, first: oneshot::Sender<()>) {
+async fn handle(mut signals: StopSignals, first: oneshot::Sender<()>, before_exit: fn()) {
     let signal = signals.next().await;
     let received = Instant::now();
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
@@ -65,6 +74,7 @@ async fn handle(mut signals: StopSignals, first: oneshot::Sender<()>) {
     loop {
         signals.next().await;
         if received.elapsed() >= COPIES_WITHIN {
+            before_exit();
             std::process::exit(STATUS_INTERRUPTED);
         }
     }
