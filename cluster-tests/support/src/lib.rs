@@ -4,6 +4,8 @@
 
 pub mod addresses;
 pub mod balancer;
+#[cfg(target_os = "linux")]
+pub mod broken_log;
 pub mod check;
 pub mod client;
 mod excuse;

@@ -45,12 +45,30 @@ pub struct Process {
     output: Mutex<Receiver<String>>,
     errors: Arc<Mutex<VecDeque<String>>>,
     panics: Arc<AtomicU64>,
+    /// Keeps a log open that nobody reads.
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
+    idle_reader: Option<File>,
 }
 
 impl Process {
     pub fn start(command: &mut Command) -> Result<Self> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().context("cannot start a process")?;
+        Self::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))
+    }
+
+    /// Both outputs of the process go to `log`.
+    #[cfg(target_os = "linux")]
+    pub fn start_with_log(
+        command: &mut Command,
+        log: crate::broken_log::BrokenLog,
+    ) -> Result<Self> {
+        let (output, reader) = log.open()?;
+        let mut process = Self::spawn(command.stdout(output.try_clone()?).stderr(output))?;
+        process.idle_reader = reader.map(File::from);
+        Ok(process)
+    }
+
+    fn spawn(command: &mut Command) -> Result<Self> {
+        let mut child = command.stdin(Stdio::piped()).spawn().context("cannot start a process")?;
         let (sender, output) = channel();
         if let Some(stdout) = child.stdout.take() {
             for_each_line(stdout, move |line| drop(sender.send(line)));
@@ -72,7 +90,7 @@ impl Process {
                 errors.push_back(line);
             });
         }
-        Ok(Self { child, output: Mutex::new(output), errors, panics })
+        Ok(Self { child, output: Mutex::new(output), errors, panics, idle_reader: None })
     }
 
     /// Waits for a line of standard output that contains `text`.

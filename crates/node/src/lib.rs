@@ -42,11 +42,13 @@ pub fn main() -> ExitCode {
 #[must_use]
 pub fn main_of_commit(commit: Option<&str>) -> ExitCode {
     dispatch::dispatch(version::parse_arguments(commit).command).unwrap_or_else(|failure| {
-        for line in failure.to_string().lines() {
-            eprintln!("error: {line}");
-        }
+        eprint!("{}", error_lines(&*failure));
         ExitCode::FAILURE
     })
+}
+
+fn error_lines(failure: &dyn std::error::Error) -> String {
+    failure.to_string().lines().flat_map(|line| ["error: ", line, "\n"]).collect()
 }
 
 fn runtime(mut builder: Builder) -> Result<Runtime> {

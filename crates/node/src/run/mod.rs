@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use replica::config::RespAddress;
-use replica::{Config, Replica, shutdown_signal};
+use replica::{Config, Replica, shutdown_signal_with};
 use tokio::runtime::Builder;
 
 use crate::cli::{HealthArgs, RunArgs};
-use crate::{Result, client, print_line, runtime};
+use crate::{Result, client, error_lines, print_line, runtime};
 use app::App;
 pub(crate) use app::HTTP_PORT;
 pub(crate) use check::check;
@@ -34,13 +34,22 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `run`
 pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
+    log::start(args.log)?;
+    let status = run_to_end(args).unwrap_or_else(|failure| {
+        log::print(error_lines(&*failure));
+        ExitCode::FAILURE
+    });
+    log::flush();
+    Ok(status)
+}
+
+fn run_to_end(args: &RunArgs) -> Result<ExitCode> {
     if args.end_with_stdin {
         stop::end_with_stdin();
     }
     let source = Source::of(args.config.path.as_deref());
     let loaded = source.load()?;
     let app = App::read(&loaded.config)?;
-    log::start(args.log);
     open_files::raise_limit();
     let runtime = runtime(threads_for(&loaded.config))?;
     let ended = runtime.block_on(run_node(source, loaded, &app));
@@ -60,7 +69,7 @@ fn threads_for(config: &Config) -> Builder {
 }
 
 async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitCode> {
-    let signalled = Box::pin(shutdown_signal());
+    let signalled = Box::pin(shutdown_signal_with(log::flush));
     let Loaded { config, is_alone } = loaded;
     let program = app.program(&config);
     let config = config.for_program(program);
@@ -95,7 +104,13 @@ async fn print_when_ready(replica: Replica, http: SocketAddr, resp: Option<RespA
     replica.ready().await;
     let (quic, name) = (replica.local_addr(), replica.name());
     let resp = resp.map(|address| format!(" resp={address}")).unwrap_or_default();
-    print_line(&format!("ready http={http} quic={quic} name={name}{resp}"));
+    let line = format!("ready http={http} quic={quic} name={name}{resp}");
+    // Standard output may be stuck too.
+    tokio::task::spawn_blocking(move || {
+        // A script that waits for this line then finds the log of the start.
+        log::flush();
+        print_line(&line);
+    });
 }
 
 /// `health`

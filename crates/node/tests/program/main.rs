@@ -13,6 +13,8 @@ mod embedding;
 mod ended;
 mod everybody;
 mod lifecycle;
+#[cfg(target_os = "linux")]
+mod log;
 mod open_files;
 mod operator;
 mod production;
