@@ -402,7 +402,7 @@ project_with_ring
 echo "== a project in an empty folder"
 new_project guide
 block docs/operate/monitoring.md metrics_routes >metrics.rs
-block README.md 'fn main' | sed '/println!/r metrics.rs' >src/main.rs
+block README.md 'fn main' | sed '/tracing::info!/r metrics.rs' >src/main.rs
 add_dependencies docs/use/guide.md "cargo add serde"
 add_dependencies docs/use/apis.md "cargo add tower-http"
 add_dependencies docs/use/how-to.md "--features testing"

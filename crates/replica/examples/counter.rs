@@ -28,7 +28,8 @@ async fn login(LoginSession(session): LoginSession, user: String) -> replica::Re
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt().with_env_filter("info").init();
+    let (log, _guard) = tracing_appender::non_blocking(std::io::stdout()); // never stops the node
+    tracing_subscriber::fmt().with_env_filter("info").with_writer(log).init();
     let address = std::env::args().nth(1);
     let replica = match address {
         Some(_) => Replica::start(Config::from_env()?).await?,
@@ -41,6 +42,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .layer(SessionLayer::new(&replica));
     let address = address.unwrap_or_else(|| "127.0.0.1:8080".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
-    println!("http://{}", listener.local_addr()?);
+    tracing::info!("http://{}", listener.local_addr()?);
     Ok(replica.serve(listener, app).await?) // until Ctrl-C, then a clean stop
 }

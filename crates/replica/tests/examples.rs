@@ -46,6 +46,18 @@ fn the_example_counts_visits_and_signs_in() {
     assert_eq!(terminate(&mut process), Some(0));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn the_example_serves_and_stops_while_its_log_is_broken() {
+    for log in test_support::broken_log::BrokenLog::ALL {
+        println!("{log:?}");
+        let (mut process, address, _node) =
+            start_with(|command| Process::start_with_log(command, log).unwrap());
+        assert_eq!(Client::new().post(address, "/login", "ada").unwrap().status, 200);
+        assert_eq!(terminate(&mut process), Some(0));
+    }
+}
+
 #[test]
 fn the_login_example_accepts_the_right_password_only() {
     let (_process, address) = serve("login");
@@ -301,6 +313,10 @@ struct Node {
 
 /// Starts the program as a node that is the only member of its cluster.
 fn start() -> (Process, SocketAddr, Node) {
+    start_with(|command| Process::start(command).unwrap())
+}
+
+fn start_with(spawn: impl FnOnce(&mut Command) -> Process) -> (Process, SocketAddr, Node) {
     let folder = TempDir::new().unwrap();
     write_keys(folder.path());
     let quic = free_udp_ports(1).unwrap()[0];
@@ -313,7 +329,7 @@ fn start() -> (Process, SocketAddr, Node) {
         ("REPLICA__CLUSTER__MEMBERS__N1", &*quic.to_string()),
         ("REPLICA__REPLICATION__ACK", "local"),
     ]);
-    let process = Process::start(&mut command).unwrap();
+    let process = spawn(&mut command);
     let healthy = wait_until("it is healthy", || Client::new().get_ok(address, "/health").is_ok());
     assert!(healthy.is_ok(), "{}", process.errors());
     (process, address, Node { folder, quic })
