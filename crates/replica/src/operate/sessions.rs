@@ -181,6 +181,7 @@ impl Replica {
     async fn end_for_operator(&self, user: &str, only: Option<SessionHandle>) -> Result<EndedAll> {
         let Some(handle) = only else { return self.end_all(user).await };
         let user = self.repository.user_name(user)?;
+        self.repository.refuse_if_withdrawn()?;
         let loaded = self.repository.load_any(handle.0, None).await;
         let mut report: Option<AckReport> = None;
         if loaded.map_err(|_| OpenError::Unavailable)?.belongs_to(&user) {

@@ -65,11 +65,13 @@ impl Replica {
     /// and then ends nothing; such a tool runs `replica-node sessions end` instead.
     ///
     /// # Errors
-    /// As for [`sessions_of`](Self::sessions_of). If the error is
+    /// As for [`sessions_of`](Self::sessions_of). A node that has withdrawn in a network split ends
+    /// nothing, and is unavailable too. If the error is
     /// [`CommitError::Unknown`](crate::CommitError::Unknown), the sessions may have ended. In any
     /// case, you can call it again.
     pub async fn end_all(&self, user: &str) -> Result<EndedAll> {
         let user = self.repository.user_name(user)?;
+        self.repository.refuse_if_withdrawn()?;
         let _ = HAS_CALLED_END_ALL.try_with(|has_called| has_called.set(true));
         let ended = self.repository.list(user.key()).await.map_or(0, |sessions| sessions.len());
         let report = self.repository.end_before(&user, Time(u64::MAX)).await?;
@@ -89,6 +91,7 @@ impl Replica {
     pub async fn end_one(&self, user: &str, session: SessionHandle) -> Result<bool> {
         // Not the list, which hides a refresh token behind the session that it has just started.
         let user = self.repository.user_name(user)?;
+        self.repository.refuse_if_withdrawn()?;
         let loaded = self.repository.load_any(session.0, None).await;
         let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
         if loaded.belongs_to(&user) {

@@ -186,7 +186,7 @@ impl Session {
                 Action::Nothing => Ok(AckReport::default()),
             };
             let report = match committed {
-                Ok(report) => report,
+                Ok(report) => self.repository().count_other_side(report),
                 Err(failure) => return Err(commit.fail(failure)),
             };
             commit.succeed(report);

@@ -162,13 +162,23 @@ impl Repository {
     // --- commits ---
 
     /// A withdrawn node lets ends pass. Call this before an end that belongs to a new id, which such
-    /// a node cannot give.
+    /// a node cannot give, or that is meant for other devices, which the other side goes on serving.
     // Rule withdraw-on-proof (G13).
-    pub(super) fn refuse_if_withdrawn(&self) -> Result<(), Failure> {
+    pub(crate) fn refuse_if_withdrawn(&self) -> Result<(), Failure> {
         if self.driver.is_withdrawn() {
             return Err(Failure::unavailable(Some(UnavailableReason::Withdrawn)));
         }
         Ok(())
+    }
+
+    /// A withdrawn node knows that the other side lacks its commit, even if its view has no such
+    /// owner any more. So its report always misses a node.
+    // Rule withdraw-on-proof (G13).
+    pub(super) fn count_other_side(&self, report: AckReport) -> AckReport {
+        if report.is_reached() && self.driver.is_withdrawn() {
+            return AckReport { asked: report.got.saturating_add(1), ..report };
+        }
+        report
     }
 
     pub(crate) async fn create(

@@ -1,14 +1,15 @@
 //! What a node that has withdrawn carries out, and what it refuses (rule G13).
 
+use std::net::UdpSocket;
 use std::path::Path;
 use std::time::Duration;
 
 use axum::Router;
 use replica::keyspace::{Condition, Expiry, Key, Keyspace};
 use replica::testing::Browser;
-use replica::{CommitError, Config, Error, LoginSession, Replica, Session, SignIn};
+use replica::{AuthUser, CommitError, Config, Error, LoginSession, Replica, Session, SignIn};
 
-use crate::support::{ID, MONTH, THEME, app, page, reopen, set_cookies, signed_in, until, visited};
+use crate::support::{ID, MONTH, THEME, app, page, set_cookies, signed_in, until, visited};
 
 const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
 const REFRESH: &str = "__Host-session-refresh";
@@ -20,20 +21,22 @@ struct Split {
 }
 
 impl Split {
+    /// With fixed members, each node keeps the other in its view.
     async fn start() -> Self {
-        let start = async |name| {
-            let toml = format!(
-                "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
-                 cluster.secret = '{SECRET}'
-                 cluster.members = {{ n1 = '127.0.0.1:1', n2 = '127.0.0.1:2' }}"
-            );
-            let config = Config::from_toml(&toml, Path::new(".")).unwrap();
-            Box::pin(Replica::start(config)).await.unwrap()
-        };
-        let mut nodes = [start("n1").await, start("n2").await];
-        until("both serve", || nodes.iter().all(|node| node.health().is_ready())).await;
+        let members = "cluster.members = { n1 = '127.0.0.1:1', n2 = '127.0.0.1:2' }";
+        let mut nodes = [start_node("n1", members).await, start_node("n2", members).await];
         nodes.sort_by_key(|node| node.status().incarnation);
         let [higher, lower] = nodes;
+        Self { higher, lower }
+    }
+
+    /// The lower node misses its seeds, and is the only member of its view.
+    async fn without_common_view() -> Self {
+        let silent = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
+        let seeds = silent.each_ref().map(|seed| seed.local_addr().unwrap().to_string());
+        let seeds = format!("cluster.seeds = {seeds:?}\ncluster.return_within = '10s'");
+        let (higher, lower) =
+            tokio::join!(start_node("n1", "cluster.seeds = []"), start_node("n2", &seeds));
         Self { higher, lower }
     }
 
@@ -52,6 +55,19 @@ impl Split {
         let is_in_time = tokio::time::timeout(Duration::from_secs(60), visit).await.is_ok();
         assert!(is_in_time, "{:?}", self.lower.status());
     }
+}
+
+async fn start_node(name: &str, others: &str) -> Replica {
+    let toml = format!(
+        "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
+         cluster.secret = '{SECRET}'
+         {others}"
+    );
+    let config = Config::from_toml(&toml, Path::new(".")).unwrap();
+    let node = Box::pin(Replica::start(config)).await.unwrap();
+    node.ready().await;
+    until("it serves", || node.health().is_ready()).await;
+    node
 }
 
 /// Signs in with a stamp and "stay signed in".
@@ -111,21 +127,93 @@ async fn a_logout_and_a_failed_stamp_end_the_session_and_its_refresh_token() {
     assert_has_ended(&app(node), &other_device).await;
 }
 
+/// Tests rule withdraw-on-proof (G13).
 #[tokio::test]
-async fn the_application_ends_one_or_all_sessions_of_a_user() {
+async fn a_logout_misses_a_node_even_if_the_view_has_no_other() {
+    let split = Split::without_common_view().await;
+    let node = &split.lower;
+    let mut browser = remembered(node, "ada").await;
+    let (own, foreign) = (signed_in(node, "bob").await, signed_in(&split.higher, "cy").await);
+    split.withdraw().await;
+    assert_eq!(node.status().members.len(), 1);
+    let logout = page(node, async |LoginSession(session): LoginSession| session.sign_out());
+    assert_eq!(browser.get(&logout, "/").await.headers()["replica-ack"], "0/1");
+    for session in [own, foreign] {
+        split.withdraw().await;
+        let session = node.open_for_login(session.id().unwrap(), session.token().as_deref()).await;
+        session.sign_out();
+        assert!(!session.save().await.unwrap().is_reached());
+    }
+    let health = node.status().health;
+    assert!(health.contains("members recover") && health.contains("cluster.seeds"), "{health}");
+}
+
+#[tokio::test]
+async fn fixed_members_get_no_advice_that_they_would_refuse() {
+    let split = Split::start().await;
+    split.withdraw().await;
+    let health = split.lower.status().health;
+    assert!(health.contains("cluster.members") && health.contains("start them again"), "{health}");
+    assert!(!health.contains("recover") && !health.contains("cluster.seeds"), "{health}");
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[tokio::test]
+async fn end_all_and_end_one_are_refused_end_nothing_and_leave_the_cookies() {
     let split = Split::start().await;
     let node = &split.lower;
-    let (phone, laptop) = (signed_in(node, "ada").await, signed_in(node, "ada").await);
+    let (ada, other_device) = (remembered(node, "ada").await, remembered(node, "ada").await);
+    let replica = node.clone();
+    let end_all =
+        async move |AuthUser(user): AuthUser| replica.end_all(user.as_str()).await.map(drop);
+    let replica = node.clone();
+    let end_one = async move |AuthUser(user): AuthUser| {
+        let device = replica.sessions_of(user.as_str()).await?[0].handle;
+        replica.end_one(user.as_str(), device).await.map(drop)
+    };
+    for refused in [page(node, end_all), page(node, end_one)] {
+        split.withdraw().await;
+        let answer = ada.clone().get(&refused, "/").await;
+        assert_eq!((answer.status().as_u16(), set_cookies(&answer)), (503, 0), "{answer:?}");
+        assert!(answer.body().contains("withdrawn"), "{answer:?}");
+        for device in [&ada, &other_device] {
+            assert_eq!(device.clone().get(&app(node), "/whoami").await.body(), "ada");
+        }
+    }
+}
+
+/// Tests rule withdraw-on-proof (G13).
+#[tokio::test]
+async fn a_logout_and_a_failed_stamp_hold_if_their_handler_then_fails_in_end_all() {
+    let split = Split::start().await;
+    let node = &split.lower;
+    let other_device = remembered(node, "ada").await;
+    let copies = [remembered(node, "ada").await, remembered(node, "ada").await];
+    for (is_logout, copy) in [true, false].into_iter().zip(copies) {
+        let replica = node.clone();
+        let handler = async move |AuthUser(user): AuthUser, session: Session| {
+            if is_logout {
+                session.sign_out();
+            } else {
+                session.check_stamp("new").unwrap_err();
+            }
+            replica.end_all(user.as_str()).await.map(drop)
+        };
+        split.withdraw().await;
+        let mut browser = copy.clone();
+        let answer = browser.get(&page(node, handler), "/").await;
+        assert_eq!((answer.status().as_u16(), answer.headers().get("replica-ack")), (503, None));
+        assert!(!browser.cookies.contains_key(ID) && !browser.cookies.contains_key(REFRESH));
+        assert_has_ended(&app(node), &copy).await;
+    }
+    assert_eq!(other_device.clone().get(&app(node), "/whoami").await.body(), "ada");
+}
+
+#[tokio::test]
+async fn the_application_ends_a_refresh_token() {
+    let split = Split::start().await;
+    let node = &split.lower;
     let token = node.create_refresh_token("bob", MONTH, "app").await.unwrap().secret();
-    split.withdraw().await;
-    assert!(node.end_one("ada", phone.handle().unwrap()).await.unwrap());
-    assert!(!reopen(node, &phone).await.exists() && reopen(node, &laptop).await.exists());
-
-    split.withdraw().await;
-    let all = node.end_all("ada").await.unwrap();
-    assert_eq!((all.ended, all.report.got, all.report.asked), (1, 0, 1));
-    assert!(!reopen(node, &laptop).await.exists());
-
     split.withdraw().await;
     node.end_refresh_token(&token).await.unwrap();
     assert!(matches!(node.refresh(&token).await, Err(Error::Refresh(_))));

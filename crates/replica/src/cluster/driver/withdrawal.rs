@@ -11,23 +11,30 @@ use super::Driver;
 use crate::cluster::peers::ClusterState;
 use crate::config::{Config, WithoutMajority, shared};
 
-/// Follows the text of [`UnavailableReason::Withdrawn`].
-const WITHDRAWN_REMEDY: &str = "open the UDP port between the nodes, or correct cluster.seeds. \
-    This node returns when it reaches the others, or at most two minutes after their last sign \
-    (cluster.withdraw_when_split). If they are dead, run `replica-node members recover --yes` on it";
-
-/// Why a node has withdrawn, and what to do.
-pub(crate) fn withdrawn_message(missing: &[String]) -> String {
+/// Why a node has withdrawn, and what to do. Fixed members have no seeds, and refuse to recover.
+pub(crate) fn withdrawn_message(missing: &[String], has_fixed_members: bool) -> String {
     let reason = UnavailableReason::Withdrawn;
-    if missing.is_empty() {
-        return format!("{reason}: {WITHDRAWN_REMEDY}");
-    }
-    format!("{reason} (missing: {}): {WITHDRAWN_REMEDY}", missing.join(", "))
+    let missing = if missing.is_empty() {
+        String::new()
+    } else {
+        format!(" (missing: {})", missing.join(", "))
+    };
+    let (addresses, if_dead) = if has_fixed_members {
+        ("cluster.members", "start them again")
+    } else {
+        ("cluster.seeds", "run `replica-node members recover --yes` on it")
+    };
+    format!(
+        "{reason}{missing}: open the UDP port between the nodes, or correct {addresses}. This node \
+         returns when it reaches the others, or at most two minutes after their last sign \
+         (cluster.withdraw_when_split). If they are dead, {if_dead}"
+    )
 }
 
 /// The [`Withdrawal`], and copies of its state that a request reads without a lock.
 pub(super) struct SharedWithdrawal {
     is_enabled: bool,
+    has_fixed_members: bool,
     /// Lock it last.
     machine: Mutex<Withdrawal>,
     /// The members and the missing nodes, as the membership task counts them.
@@ -46,6 +53,7 @@ impl SharedWithdrawal {
         let serves = cluster.without_majority == WithoutMajority::Serve;
         Self {
             is_enabled: cluster.withdraw_when_split && serves,
+            has_fixed_members: cluster.is_fixed(),
             machine: Mutex::default(),
             expected_nodes: AtomicUsize::new(0),
             has_side: AtomicBool::new(false),
@@ -138,7 +146,7 @@ impl Driver {
         }
         self.call_all(|node, _| node.handle_minority(is_withdrawn));
         if is_withdrawn {
-            tracing::error!("{}", withdrawn_message(&[]));
+            tracing::error!("{}", withdrawn_message(&[], withdrawal.has_fixed_members));
         } else {
             tracing::info!("this node is no longer withdrawn");
         }

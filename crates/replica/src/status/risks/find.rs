@@ -30,6 +30,7 @@ pub(crate) struct Facts {
     /// `cluster.expect`
     pub(super) expect: usize,
     pub(super) has_empty_seeds_variable: bool,
+    pub(super) has_fixed_members: bool,
     pub(super) sessions: usize,
     pub(super) tombstones: usize,
     pub(super) is_full: bool,
@@ -138,7 +139,7 @@ fn withdrawn(facts: &Facts) -> Option<String> {
             None => address.escape_debug().to_string(),
         });
     }
-    let message = withdrawn_message(&nodes);
+    let message = withdrawn_message(&nodes, facts.has_fixed_members);
     // This names a seed that does not resolve, and so has no address.
     match &facts.progress.isolation {
         Some(isolation) => Some(format!("{message}; {isolation}")),

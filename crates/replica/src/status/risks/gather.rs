@@ -48,6 +48,7 @@ impl Shared {
             is_settled: false,
             expect: self.config.cluster().expect,
             has_empty_seeds_variable: self.config.has_empty_seeds_variable(),
+            has_fixed_members: self.config.cluster().is_fixed(),
             sessions,
             tombstones,
             is_full: driver.is_full(),

@@ -29,6 +29,7 @@ pub(super) fn cluster(members: usize, copies: Copies) -> Facts {
         is_settled: true,
         expect: 1,
         has_empty_seeds_variable: false,
+        has_fixed_members: false,
         sessions: 120,
         tombstones: 0,
         is_full: false,
