@@ -18,6 +18,9 @@ use crate::scenario::load_test::start_founders;
 use crate::scenario::{ScenarioReport, ScenarioRun};
 use crate::wait::wait_until;
 
+/// The check of this instance must send the PROXY header to its application, and none to its node.
+const PROXIED: usize = 0;
+
 pub(in crate::scenario) fn haproxy_with_sidecars(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let variables = &[
         ("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse"),
@@ -46,7 +49,9 @@ pub(in crate::scenario) fn haproxy_with_sidecars(run: &ScenarioRun<'_>) -> Resul
         let http = ("REPLICA__APP__HTTP", SocketAddr::new(ip, node_port).to_string());
         cluster.set_variables(node, [http, ("REPLICA__RESP__LISTEN", ports[2 + node].to_string())]);
         let listener = TcpListener::bind((ip, 0))?;
-        edits.push((format!("10.0.0.{}:8080", node + 1), listener.local_addr()?.to_string()));
+        let options = if node == PROXIED { " send-proxy" } else { "" };
+        let server = format!("{}{options}", listener.local_addr()?);
+        edits.push((format!("10.0.0.{}:8080", node + 1), server));
         // The applications have no route for the check.
         let status = Arc::new(AtomicU16::new(404));
         statuses.push(status.clone());
@@ -101,7 +106,10 @@ fn reached(balancer: SocketAddr) -> Result<BTreeSet<usize>> {
 /// Answers the balancer's check with `check_status`, and other requests with 200.
 fn serve(listener: &TcpListener, instance: usize, check_status: &AtomicU16) {
     for mut stream in listener.incoming().flatten() {
-        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        if instance == PROXIED && !lines.next().is_some_and(|line| line.starts_with("PROXY ")) {
+            continue;
+        }
         let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
         let is_check = head.first().is_some_and(|line| line.starts_with("GET /health "));
         let status = if is_check { check_status.load(Ordering::Relaxed) } else { 200 };
