@@ -1,5 +1,6 @@
 //! Runs many seeds on all cores, each in a process of its own.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -8,11 +9,20 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::run::{Run, pin_to};
 
+/// Begins the line with which a run tells its campaign of an excuse.
+const EXCUSED: &str = "excused: ";
+
 /// The end of a run.
 pub(crate) struct Outcome {
     pub(crate) violation: Option<String>,
+    excuses: BTreeSet<String>,
     simulated_s: f64,
     processor_s: f64,
+}
+
+/// Reports an exception to a promise that the manual names. A campaign counts these runs.
+pub(crate) fn print_excuse(excuse: &str) {
+    println!("{EXCUSED}{excuse}");
 }
 
 /// Prints each violation with the command that repeats it, then the sums.
@@ -25,6 +35,13 @@ pub(crate) fn run_all(runs: Vec<Run>) -> Result<()> {
         }
         Ok(outcome)
     })?;
+    let mut runs_by_excuse = BTreeMap::<_, usize>::new();
+    for excuse in outcomes.iter().flat_map(|outcome| &outcome.excuses) {
+        *runs_by_excuse.entry(excuse).or_default() += 1;
+    }
+    for (excuse, count) in runs_by_excuse {
+        println!("excused in {count} runs: {excuse}");
+    }
     let violations = outcomes.iter().filter(|outcome| outcome.violation.is_some()).count();
     let simulated_s: f64 = outcomes.iter().map(|outcome| outcome.simulated_s).sum();
     let processor_s: f64 = outcomes.iter().map(|outcome| outcome.processor_s).sum();
@@ -48,8 +65,10 @@ pub(crate) fn in_own_process(run: Run) -> Result<Outcome> {
     let mut times = times.split(' ').filter_map(|word| word.parse().ok());
     let error = String::from_utf8_lossy(&output.stderr);
     let error = if error.is_empty() { output.status.to_string() } else { error.trim().to_owned() };
+    let excuses = printed.lines().filter_map(|line| line.strip_prefix(EXCUSED));
     Ok(Outcome {
         violation: (!output.status.success()).then_some(error),
+        excuses: excuses.map(str::to_owned).collect(),
         simulated_s: times.next().unwrap_or_default(),
         processor_s: times.next().unwrap_or_default(),
     })

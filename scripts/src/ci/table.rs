@@ -102,10 +102,10 @@ pub(super) const JOBS: &[Job] = &[
         // earlier run has had. The others draw only nodes, names or a setting.
         ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \
             cargo x cluster-sim --from \"$first\" --seeds 100 storm keys-storm misconfigurations \
-            deployments majority-changes majority-returns minority-refuses minority-misses \
-            minority-merges voter-storm bootstrap minority minority-hangs minority-crash \
-            brief-cuts after-crash crash-in-join first-login rollouts split-twice \
-            split-ready-dies logout-without-token everybody everybody-in-flight \
+            deployments majority-changes majority-changes-fixed majority-returns \
+            minority-refuses minority-misses minority-merges voter-storm bootstrap minority \
+            minority-hangs minority-crash brief-cuts after-crash crash-in-join first-login rollouts \
+            split-twice split-ready-dies logout-without-token everybody everybody-in-flight \
             everybody-log-returns loss-after-logout restore-crash catch-up-crash keys-set-aside \
             keys-owners-change keys-cut keys-far-scripts keys-far-counters keys-crash-in-script \
             keys-full-memory keys-pipelines keys-survivor keys-busy-crash keys-logout"),

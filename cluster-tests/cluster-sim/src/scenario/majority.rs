@@ -16,10 +16,10 @@ use crate::users::Users;
 
 /// A node that loses most peers at once suspects them after 4 s (rule D1). It refuses writes a
 /// second later.
-const REFUSES_WITHIN: Duration = Duration::from_secs(6);
+pub(super) const REFUSES_WITHIN: Duration = Duration::from_secs(6);
 
 /// Returns the nodes in a random order.
-fn form(cluster: &Cluster, nodes: usize) -> Result<Vec<usize>> {
+pub(super) fn form(cluster: &Cluster, nodes: usize) -> Result<Vec<usize>> {
     cluster.set("cluster.without_majority", "refuse");
     cluster.set("cluster.expect", nodes);
     if fastrand::bool() {
@@ -277,41 +277,4 @@ pub(super) fn crash_and_return(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)?;
     expect_no_effect(cluster, &mut user)?;
     users.check(cluster)
-}
-
-/// Cuts, crashes and starts follow each other, so that nodes know different lists of members. Never
-/// do two sides accept writes, and the cluster heals in the end.
-pub(super) fn changing_sides(cluster: &Cluster) -> Result<()> {
-    const STEPS: usize = 6;
-    let nodes = form(cluster, fastrand::usize(3..=5))?;
-    for _ in 0..STEPS {
-        let node = nodes[fastrand::usize(..nodes.len())];
-        if !cluster.running().contains(&node) {
-            cluster.start(node)?;
-        } else if fastrand::bool() {
-            cluster.end(&[node], one_of([End::Sigterm, End::Sigkill, End::PowerLoss]))?;
-            if fastrand::bool() {
-                cluster.start(node)?;
-            }
-        }
-        let side = shuffled(nodes.clone()).split_off(fastrand::usize(1..=nodes.len()));
-        cluster.partition(&side);
-        sleep(REFUSES_WITHIN + up_to(RETURN_WITHIN));
-        let mut writers = cluster.running();
-        writers.retain(|&node| accepts_logins(cluster, node));
-        let on_side = writers.iter().filter(|node| side.contains(node)).count();
-        let names = Vec::from_iter(writers.into_iter().map(node_name));
-        ensure!(on_side == 0 || on_side == names.len(), "both sides accept writes: {names:?}");
-    }
-    cluster.partition(&[]);
-    for node in nodes {
-        if !cluster.running().contains(&node) {
-            cluster.start(node)?;
-        }
-    }
-    cluster.await_health(HEALS_WITHIN)
-}
-
-fn accepts_logins(cluster: &Cluster, node: usize) -> bool {
-    cluster.get(&mut Client::new(), node, "/login?user=ada").is_ok_and(|it| it.status == 200)
 }

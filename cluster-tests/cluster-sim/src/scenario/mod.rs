@@ -14,6 +14,7 @@ mod everybody;
 mod keys;
 mod limiters;
 mod majority;
+mod majority_changes;
 mod members;
 mod memory;
 mod merges;
@@ -137,7 +138,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "minority-misses", run: majority::reads_without_a_token },
     Scenario { name: "minority-merges", run: majority::merge_of_two_voters },
     Scenario { name: "majority-returns", run: majority::crash_and_return },
-    Scenario { name: "majority-changes", run: majority::changing_sides },
+    Scenario { name: "majority-changes", run: majority_changes::with_seeds },
+    Scenario { name: "majority-changes-fixed", run: majority_changes::with_fixed_members },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
     Scenario { name: "small-node", run: capacity::small_node },
     Scenario { name: "small-fixed-member", run: capacity::small_fixed_member },
