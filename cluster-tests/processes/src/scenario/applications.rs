@@ -1,6 +1,7 @@
 //! Real applications keep their sessions in the Redis port: one instance beside each node, and no
 //! sticky routing.
 
+mod django;
 mod limiters;
 mod outages;
 
@@ -122,7 +123,7 @@ fn check_application(
             check_logout_waits(sites)?;
         }
         if matches!(application, Application::Django | Application::DjangoRedis) {
-            check_django_store(sites)?;
+            django::check_store(sites)?;
         }
         (0..USERS)
             .map(|number| {
@@ -232,17 +233,6 @@ fn check_logout_waits(sites: &[SocketAddr]) -> Result<()> {
         [slow, logout].into_iter().try_for_each(|thread| thread.join().expect("a thread panicked"))
     })?;
     request(sites[0], "/me", "nobody")
-}
-
-/// The store of the manual treats sessions as Django's own store does.
-fn check_django_store(sites: &[SocketAddr]) -> Result<()> {
-    let mut browser = Client::new();
-    expect(&mut browser, sites[0], "/old_login?user=ada", "ada 0")?;
-    expect(&mut browser, sites[1], "/visit", "ada 1")?;
-    expect(&mut browser, sites[1], "/outdate", "ok")?;
-    expect(&mut browser, sites[2], "/visit", "nobody")?;
-    ensure!(browser.jar.is_empty(), "the cookie of an unreadable session stays");
-    Ok(())
 }
 
 /// Users visit the surviving instances from before a crash until its repair. Returns the longest
