@@ -7,7 +7,8 @@
 # --long, cargo builds and installs them as printed, the library comes from the last commit with the
 # newest dependencies, and the containers of `cargo x compose up` run too; that removes any that you
 # have started. --long also builds and tests the site of docs/use/accounts.md; --accounts does only that.
-# --frameworks builds and tests only the sites of docs/use/frameworks.md, and that for Socket.IO.
+# --frameworks builds and tests only the sites of docs/use/frameworks.md, and that for Socket.IO; further
+# arguments choose among them.
 # shellcheck source=/dev/null
 set -euo pipefail
 
@@ -17,6 +18,7 @@ readonly option=${1:-}
 readonly PATIENCE_SECONDS=60
 
 work=$(mktemp -d)
+scheme=http
 
 finish() {
     local status=$?
@@ -163,7 +165,7 @@ wait_for() {
 # visit NODE PATH [ARGUMENT]…: another browser than that of the README.
 visit() {
     curl --silent --show-error --fail --max-time 20 --cookie other --cookie-jar other \
-        "http://127.0.0.1:$ports$1$2" "${@:3}"
+        "$scheme://127.0.0.1:$ports$1$2" "${@:3}"
 }
 
 # expect_clean_end PROCESS
@@ -365,12 +367,12 @@ source "$repo/scripts/accounts/steps.sh"
 source "$repo/scripts/frameworks/steps.sh"
 
 [[ $option =~ ^(|--long|--accounts|--frameworks)$ ]] ||
-    fail "usage: cargo x embed [--long | --accounts | --frameworks]"
+    fail "usage: cargo x embed [--long | --accounts | --frameworks [SITE]…]"
 cd "$repo"
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 if [[ $option == --frameworks ]]; then
     ports=$(free_ports)
-    sites_with_frameworks
+    sites_with_frameworks "${@:2}"
     echo "embed --frameworks: ok"
     exit
 fi

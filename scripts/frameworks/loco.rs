@@ -12,8 +12,17 @@ async fn home(session: replica::Session) -> String {
 async fn log_in(
     replica::LoginSession(session): replica::LoginSession,
     Form(login): Form<sites::Login>,
-) -> replica::Result<()> {
-    sites::log_in(&session, &login.user)
+) -> Result<()> {
+    sites::log_in(&session, &login.user).map_err(to_loco)
+}
+
+async fn account(session: replica::Session) -> Result<String> {
+    session.require_user().map_err(to_loco)?;
+    Ok(session.csrf_token())
+}
+
+async fn change_account(session: replica::Session, token: String) -> Result<()> {
+    session.check_csrf(&token).map_err(to_loco)
 }
 
 async fn log_out(replica::LoginSession(session): replica::LoginSession) {

@@ -13,6 +13,7 @@ async fn boot(
 fn routes(_: &AppContext) -> loco_rs::controller::AppRoutes {
     let routes = Routes::new()
         .add("/", get(home))
+        .add("/api/account", get(account).post(change_account))
         .add("/api/login", post(log_in))
         .add("/api/logout", post(log_out));
     loco_rs::controller::AppRoutes::with_default_routes().add_route(routes)

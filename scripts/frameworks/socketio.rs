@@ -11,6 +11,7 @@ async fn main() -> Result<(), sites::Failure> {
     let pages = Router::new()
         .route("/", get(async |session: Session| sites::greeting(&session)))
         .route("/api/login", post(log_in))
+        .route("/api/renew", post(async |session: Session| session.renew()))
         .route("/api/logout", post(async |LoginSession(session)| session.sign_out()));
     // With this option, each poll would keep its user signed in.
     let sessions = SessionLayer::new(&replica).prolong_on_every_request();

@@ -2,26 +2,35 @@
 # The steps for docs/use/frameworks.md, and for Socket.IO in websockets.md. They use the functions and
 # variables of embed.sh, and `visit_as`.
 
-readonly SITES=(leptos loco dioxus salvo poem socketio)
+readonly SITES=(leptos loco dioxus salvo poem socketio tls)
 readonly USERS=30
 readonly IDLE_SECONDS=10
 # A session may outlive its idle timeout by 5 s, the interval at which its uses are recorded.
 readonly EXPIRED_SECONDS=$((IDLE_SECONDS + 5 + 3))
 # With these arguments, curl posts like a form without scripts.
 readonly PLAIN_FORM=(--header 'Accept: text/html' --referer /)
+readonly FRONT_END=https://app.example.com
 
+# sites_with_frameworks [SITE]…
 sites_with_frameworks() {
+    (($# > 0)) || set -- "${SITES[@]}"
     echo "== the sites with other frameworks"
     unset "${!REPLICA__@}" RUST_LOG
-    build_sites
+    build_sites "$@"
     # shellcheck source=/dev/null
     source <(block README.md REPLICA__CLUSTER__SEEDS | grep ^export)
     follow REPLICA__REPLICATION__MODE
     # Long enough to see that a node drains.
     export REPLICA__NODE__DRAIN_GRACE=3s
     local site nodes
-    for site in "${SITES[@]}"; do
+    for site; do
         echo "== $site on three nodes"
+        scheme=http
+        unset CURL_CA_BUNDLE
+        if [[ $site == tls ]]; then
+            scheme=https
+            export CURL_CA_BUNDLE=$PWD/site.pem
+        fi
         REPLICA__SESSION__IDLE_TIMEOUT=${IDLE_SECONDS}s start_site
         only_visitors_stay_signed_in
         stop_site
@@ -34,42 +43,84 @@ sites_with_frameworks() {
     done
 }
 
-# One project, so that the sites share their dependencies.
+# build_sites SITE…: one project, so that the sites share their dependencies.
 build_sites() {
     local here=$repo/scripts/frameworks site
     new_project frameworks
     add_dependencies docs/use/add.md "--no-default-features"
     cargo add async-trait futures-util serde serde_json tower --features serde/derive,tower/util
-    cargo add leptos@0.8 --features ssr
-    cargo add leptos_router@0.8 --features ssr
-    cargo add loco-rs@~1.2 --no-default-features --features cli
-    cargo add dioxus@0.7 --no-default-features --features minimal,fullstack,server
-    cargo add salvo@~1.1 --no-default-features --features server,server-handle,http1,tower-compat
-    cargo add poem@~3.1 --features tower-compat
-    cargo add leptos_axum@0.8 socketioxide@0.18
     # Dioxus compiles the body of a server function only with this feature.
     printf '[features]\ndefault = ["server", "ssr"]\nserver = []\nssr = []\n[lib]\nname = "sites"\n' >>Cargo.toml
     rm src/main.rs
-    mkdir src/bin config public
+    mkdir src/bin
     cp "$here/shared.rs" src/lib.rs
-    block docs/use/frameworks.md 'use leptos' >src/bin/leptos.rs
-    block docs/use/frameworks.md 'use loco_rs' | sed "/Your other hooks/r $here/loco_hooks.rs" >src/bin/loco.rs
-    block docs/use/frameworks.md 'use dioxus' >src/bin/dioxus.rs
-    block docs/use/frameworks.md 'use salvo' >src/bin/salvo.rs
-    block docs/use/frameworks.md 'use poem' >src/bin/poem.rs
-    block docs/use/websockets.md 'use socketioxide' >src/bin/socketio.rs
-    for site in "${SITES[@]}"; do
+    for site; do
+        add_site >"src/bin/$site.rs"
         cat "$here/$site.rs" >>"src/bin/$site.rs"
     done
+    cargo build --keep-going
+    cargo tree --depth 1 --prefix none | grep -E '^(leptos|loco-rs|dioxus|salvo|poem|socketioxide|axum-server) '
+}
+
+# Adds what the site needs to the project, and prints its code from the manual.
+add_site() {
+    case $site in
+    leptos)
+        cargo add leptos@0.8 --features ssr
+        cargo add leptos_router@0.8 --features ssr
+        cargo add leptos_axum@0.8
+        block docs/use/frameworks.md 'use leptos'
+        ;;
+    loco)
+        cargo add loco-rs@~1.2 --no-default-features --features cli
+        configure_loco
+        local trusting
+        trusting=$(grep -oP 'SameOriginLayer::new\(\)\.trust\("[^"]+"\)' "$repo/docs/use/frameworks.md") ||
+            fail "the section for Loco trusts no front end"
+        block docs/use/frameworks.md 'use loco_rs' |
+            sed -e "s|SameOriginLayer::new()|$trusting|" -e "/Your other hooks/r $here/loco_hooks.rs"
+        ;;
+    dioxus)
+        cargo add dioxus@0.7 --no-default-features --features minimal,fullstack,server
+        mkdir public
+        export DIOXUS_PUBLIC_PATH=$PWD/public
+        block docs/use/frameworks.md 'use dioxus'
+        ;;
+    salvo)
+        cargo add salvo@~1.1 --no-default-features --features server,server-handle,http1,tower-compat
+        block docs/use/frameworks.md 'use salvo'
+        ;;
+    poem)
+        cargo add poem@~3.1 --features tower-compat
+        block docs/use/frameworks.md 'use poem'
+        ;;
+    socketio)
+        cargo add socketioxide@0.18
+        # It runs the client's lines.
+        command -v node >/dev/null || (source "$repo/.ci/tools.sh" && apt_get update && apt_get install nodejs)
+        block docs/use/websockets.md 'use socketioxide'
+        ;;
+    tls)
+        cargo add axum-server@0.9 --features tls-rustls-no-provider
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=site \
+            -addext subjectAltName=IP:127.0.0.1 -keyout site.key -out site.pem 2>/dev/null
+        block docs/use/frameworks.md 'use axum_server'
+        ;;
+    *) fail "there is no site $site; choose from: ${SITES[*]}" ;;
+    esac
+}
+
+configure_loco() {
+    mkdir config
     {
         block docs/use/frameworks.md override_filter
         printf '  enable: true\n  level: info\n  format: compact\n'
         echo 'workers: { mode: ForegroundBlocking }'
-        echo 'server: { port: 0, host: "http://127.0.0.1", binding: 127.0.0.1 }'
+        printf 'server:\n  port: 0\n  host: http://127.0.0.1\n  binding: 127.0.0.1\n  middlewares:\n'
+        echo "    cors: { enable: true, allow_origins: ['$FRONT_END'], allow_credentials: true,"
+        echo '      allow_headers: [content-type], allow_methods: [GET, POST] }'
     } >config/production.yaml
-    export LOCO_ENV=production DIOXUS_PUBLIC_PATH=$PWD/public
-    cargo build --keep-going
-    cargo tree --depth 1 --prefix none | grep -E '^(leptos|loco-rs|dioxus|salvo|poem|socketioxide) '
+    export LOCO_ENV=production
 }
 
 # start_node NODE
@@ -169,12 +220,12 @@ logins_and_logouts() {
         wait_for "node $node refuses the cookies from before the logout" is_copy_refused "$node"
     done
     expect "after the logout" guest "$(greeted ada 3)"
-    [[ $site == salvo || $site == poem ]] || expect "/live" ok "$(visit 1 /live)"
+    [[ $site =~ ^(salvo|poem|tls)$ ]] || expect "/live" ok "$(visit 1 /live)"
 }
 
 # is_copy_refused NODE
 is_copy_refused() {
-    [[ $(curl --silent --max-time 20 --cookie browsers/copy/other "http://127.0.0.1:$ports$1/") == *"Hello, guest."* ]]
+    [[ $(curl --silent --max-time 20 --cookie browsers/copy/other "$scheme://127.0.0.1:$ports$1/") == *"Hello, guest."* ]]
 }
 
 # expect_all_users WHEN NODE…
@@ -206,6 +257,9 @@ users_outlive_restarts() {
         start_node "$node"
         wait_for "node $node serves again" visit "$node" /health
     done
+    if [[ $site == tls ]] && grep -q "closing requests" "$work/$site.log"; then
+        fail "the server has ignored the drain"
+    fi
     expect_all_users "after a rolling restart" 1 2 3
     wait_for_site
     kill -KILL "${nodes[3]}"
@@ -230,6 +284,16 @@ traps_of_leptos() {
 }
 
 traps_of_loco() {
+    expect "a guest, with Loco's Result" 401 "$(status_for guest 1 /api/account)"
+    expect "a login from another origin" 403 "$(log_in grace 1 --header 'Origin: https://other.example.com')"
+    expect_part "a login from the front end" "access-control-allow-origin: $FRONT_END" \
+        "$(visit_as grace 1 /api/login --data user=grace --header "Origin: $FRONT_END" \
+            --header 'Sec-Fetch-Site: same-site' --dump-header -)"
+    local token
+    token=$(visit_as grace 2 /api/account)
+    expect "a wrong CSRF token" 403 "$(status_for grace 3 /api/account --data wrong)"
+    expect "the right one" 200 "$(status_for grace 3 /api/account --data "$token")"
+
     REPLICA__NODE__LISTEN=127.0.0.1:${ports}1 target/debug/loco task >>"$work/loco.log" 2>&1 ||
         fail "the command for tasks fails beside a node"
     REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32) start_node 4
@@ -245,6 +309,7 @@ connect_socket() {
     local path='/socket.io/?EIO=4&transport=polling' id
     id=$(visit_as "$1" 1 "$path" | grep -oP '"sid":"\K[^"]+')
     echo "$path&sid=$id" >"browsers/$1/socket"
+    : >"browsers/$1/packets"
     send_packet "$1" 40
     wait_for "the socket of $1 connects" socket_connects "$1"
 }
@@ -294,7 +359,68 @@ socket_closes() {
     is_socket_closed "$1"
 }
 
+# Runs the client's lines of the manual, with the reason that Socket.IO gives for the packet 41. Prints
+# when they connect again.
+client_connects() {
+    node --eval 'let when = "at once";
+        setTimeout(() => (when = "after a pause"), 1000);
+        const socket = {
+            on: (event, listener) => event === "disconnect" && listener("io server disconnect"),
+            connect: () => console.log(when),
+        };'"$(block docs/use/websockets.md 'io server disconnect')"
+}
+
+# expect_socket_back USER WHEN: its socket is closed now.
+expect_socket_back() {
+    local until=$((SECONDS + PATIENCE_SECONDS))
+    while is_socket_closed "$1"; do
+        ((SECONDS < until)) || fail "the socket stays closed $2"
+        expect "$2, the client connects" "after a pause" "$(client_connects)"
+        connect_socket "$1"
+        wait_for "the socket works or closes" socket_answers "$1"
+    done
+    echo "  the socket knows its user again"
+}
+
+# socket_answers USER
+socket_answers() {
+    is_socket_closed "$1" || socket_greets "$1"
+}
+
+# Prints a user whose session node 1 cannot read.
+unavailable_user() {
+    local user
+    for ((user = 1; user <= USERS; user++)); do
+        [[ $(status_for "tab$user" 1 /) == 503 ]] || continue
+        echo "tab$user"
+        return
+    done
+    fail "node 1 has all sessions"
+}
+
+sockets_come_back() {
+    local user
+    log_in renewed 1 >/dev/null
+    connect_socket renewed
+    wait_for "the socket knows its user" socket_greets renewed
+    visit_as renewed 2 /api/renew --request POST
+    wait_for "the socket closes after renew" socket_closes renewed
+    expect_socket_back renewed "after renew"
+
+    for ((user = 1; user <= USERS; user++)); do
+        log_in "tab$user" $((user % 2 + 2)) >/dev/null
+    done
+    kill -STOP "${nodes[@]:2}"
+    user=$(unavailable_user)
+    connect_socket "$user"
+    wait_for "the socket of an unavailable session closes" socket_closes "$user"
+    kill -CONT "${nodes[@]:2}"
+    expect_socket_back "$user" "after an outage"
+    wait_for_site
+}
+
 traps_of_socketio() {
+    sockets_come_back
     connect_socket guest
     wait_for "the socket of a guest closes" socket_closes guest
     log_in grace 1 >/dev/null

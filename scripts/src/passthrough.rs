@@ -102,7 +102,7 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "embed",
-        "Runs the code of the README and the guides: [--long | --accounts | --frameworks]",
+        "Runs the code of the README and the guides: [--long | --accounts | --frameworks [SITE]…]",
         Program::Script("scripts/embed.sh"),
     ),
 ];
