@@ -264,6 +264,30 @@ async fn devices_are_listed_and_signed_out() {
     assert!(!is_signed_in(&mut ada, &node).await);
 }
 
+#[tokio::test]
+async fn a_provider_ends_one_login_of_a_user_who_stays_signed_in() {
+    let node = node().await;
+    let sids = ["1", "12", "13", "14"];
+    let mut browsers = sids.map(|_| Browser::default());
+    for (browser, sid) in browsers.iter_mut().zip(sids) {
+        let login = async move |session: Session| {
+            stay_signed_in_1::sign_in_and_stay(&session, "ada")?;
+            session.set_label(&format!("{sid} Firefox"))
+        };
+        browser.get(&page(&node, login), "/").await;
+    }
+    node.advance_clock(60 * MINUTE);
+    // The first device has only its refresh token, and the second a new session.
+    assert!(is_signed_in(&mut browsers[1], &node).await);
+    assert!(is_signed_in(&mut browsers[2], &node).await);
+    for sid in ["1", "12", "unknown"] {
+        end_one_oidc_login_1::end_login(&node, "ada", sid).await.unwrap();
+    }
+    for (browser, stays) in browsers.iter_mut().zip([false, false, true, true]) {
+        assert_eq!(is_signed_in(browser, &node).await, stays);
+    }
+}
+
 /// `embed.sh` looks for the line that this prints.
 #[tokio::test]
 async fn a_sign_in_is_printed() {
