@@ -19,8 +19,11 @@ require 'Symfony/Bundle/FrameworkBundle/autoload.php';
 require 'Symfony/Component/Lock/autoload.php';
 require 'Symfony/Component/Yaml/autoload.php';
 
+eval('trait CookieGuard {' . getenv('SETUP_5') . '}');
+
 class Shop extends Kernel
 {
+    use CookieGuard;
     use MicroKernelTrait;
 
     public function registerBundles(): iterable
@@ -105,9 +108,12 @@ function lock(Request $request): LockInterface
     return $lock;
 }
 
-eval(getenv('SETUP_5'));
 $request = Request::createFromGlobals();
 $lock = $request->query->has('unlocked') ? null : lock($request);
-$response = (new Shop('prod', false))->handle($request);
+$shop = new Shop('prod', false);
+// As in a worker, an earlier request has booted the kernel, and its callback is gone.
+$shop->boot();
+header_register_callback(fn () => null);
+$response = $shop->handle($request);
 $lock?->release();
 $response->send();
