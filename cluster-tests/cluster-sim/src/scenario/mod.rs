@@ -20,6 +20,7 @@ mod memory;
 mod merges;
 mod outages;
 mod own_writes;
+mod pauses;
 mod pipelines;
 mod replacements;
 mod required_acks;
@@ -155,6 +156,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "wrong-founder", run: clocks::wrong_founder },
     Scenario { name: "boot-behind", run: clocks::boot_behind },
     Scenario { name: "boot-ahead", run: clocks::boot_ahead },
+    Scenario { name: "hang", run: pauses::hang },
+    Scenario { name: "all-hang", run: pauses::all_hang },
+    Scenario { name: "stalls", run: pauses::stalls },
     Scenario { name: "suspend", run: clocks::suspend },
     Scenario { name: "suspend-one", run: clocks::suspend_one_of_three },
     Scenario { name: "suspend-all", run: clocks::suspend_all },

@@ -67,7 +67,7 @@ impl Simulation {
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
                 if present && connected {
                     process.liveness.handle_heartbeat(&name, beat, now);
-                    process.node.handle_heartbeat(now);
+                    process.node.handle_heartbeat(Some(incarnation), now);
                 }
             }
             Arrival::View(agreed) => self.receive_view(host, &agreed)?,

@@ -67,7 +67,7 @@ impl<H: Host> Keyspace<H> {
         let mut claim = self.claim(key, WithoutTurn::Proceed);
         if self.arrived().elapsed() >= MEMBERS_QUEUED_MAX
             && !self.may_take_snapshot()
-            && self.read_local_key(&KeyHash::of(key), |_| Some(())).is_none()
+            && self.read_current_key(&KeyHash::of(key), self.now(), |_| Some(())).is_none()
         {
             claim.state = ClaimState::Decided(None);
         }
@@ -93,7 +93,11 @@ impl<H: Host> Claim<'_, H> {
         let ClaimState::Waiting(answer) = &mut self.state else { return Ok(()) };
         let mut next_read = self.until;
         // Without a copy, each read would fetch the whole key.
-        if self.keys.read_local_key(&KeyHash::of(self.key), |_| Some(())).is_some() {
+        if self
+            .keys
+            .read_current_key(&KeyHash::of(self.key), self.keys.now(), |_| Some(()))
+            .is_some()
+        {
             next_read = next_read.min(Instant::now() + CLAIM_POLL_INTERVAL);
         }
         let error = match Box::pin(timeout_at(next_read, answer)).await {

@@ -34,11 +34,6 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// See [`Node::is_minority`]. It asks the shard of `key`.
     fn is_minority(&self, key: SessionKey) -> bool;
 
-    /// See [`Node::awaits_majority`]. It asks the shard of the key.
-    fn awaits_majority(&self, _: SessionKey) -> bool {
-        false
-    }
-
     /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
 

@@ -94,7 +94,7 @@ impl<H: Host> Keyspace<H> {
     fn part_with(&self, key: Key<'_>, wanted: &Wanted) -> Option<Entry> {
         let hash = KeyHash::of(key);
         let now = self.now();
-        let entry = self.read_local_key(&hash, |local| {
+        let entry = self.read_current_key(&hash, now, |local| {
             let is_small = local.iter().nth(SMALL_SET_RECORDS_MAX).is_none();
             if is_small || local.may_lack() {
                 return None;

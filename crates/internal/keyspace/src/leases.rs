@@ -155,7 +155,8 @@ impl<H: Host> Keyspace<H> {
         while is_wanted() {
             self.require_majority(hash.0.key())?;
             // A node without a copy of the lease tries while it looks, or it would lose each race.
-            let is_held = self.read_local_key(&KeyHash::of(key), |it| Some(it.iter().count() > 0));
+            let is_held = self
+                .read_current_key(&KeyHash::of(key), self.now(), |it| Some(it.iter().count() > 0));
             let tries =
                 !is_held.unwrap_or(is_overdue) && (is_next || last_seen.elapsed() >= left_free_for);
             let attempt =

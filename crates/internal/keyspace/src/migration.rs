@@ -26,7 +26,7 @@ impl<H: Host> Keyspace<H> {
             let is_complete = self.read_local_slot(slot, |local| {
                 let records = local.iter().filter_map(|(_, it)| Key::of(it));
                 used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
-                !local.may_lack()
+                !local.may_lack() && local.are_current(self.now())
             });
             if is_complete != Some(true) {
                 return (0..DATABASES).collect();

@@ -61,6 +61,12 @@ impl FoundRecords {
         if is_unsure { None } else { Some(found) }
     }
 
+    /// False if what the command needs may be outside of the cluster.
+    // Rule unknown-is-not-absent (V16).
+    fn is_enough(&self, needs: Needs) -> bool {
+        !self.may_lack || needs == Needs::AnyRecord && !self.records.is_empty()
+    }
+
     /// A record without an expiry may expire with another record of its key.
     fn is_missing_or_expired(&self, now: Time) -> bool {
         let ended = self.records.iter().filter(|record| record.end() <= now).count();
@@ -102,9 +108,10 @@ impl<H: Host> Keyspace<H> {
             self.require_majority(*record_ids_of_slot(slot).start())?;
             let now = self.now();
             let local = self.read_local_slot(slot, |local| {
-                FoundRecords::among(local, now, |data| record::is_in_namespace(data, &namespace))
+                let is_wanted = |data: &RecordData| record::is_in_namespace(data, &namespace);
+                local.are_current(now).then(|| FoundRecords::among(local, now, is_wanted))
             });
-            let found = match local {
+            let found = match local.flatten() {
                 Some(found) if !found.may_lack => found,
                 Some(_) | None => self.fetch(database, record_ids_of_slot(slot)).await?,
             };
@@ -170,7 +177,7 @@ impl<H: Host> Keyspace<H> {
         }
         let now = self.now();
         let mut may_have_missed = false;
-        let mut local = self.read_local_key(&hash, |local| {
+        let mut local = self.read_current_key(&hash, now, |local| {
             let found = FoundRecords::of_key(local, now)?;
             may_have_missed = found.is_missing_or_expired(now)
                 && !found.may_lack
@@ -188,28 +195,15 @@ impl<H: Host> Keyspace<H> {
             local = None;
         }
         let mut found = match local {
-            Some(found) if self.is_enough(&hash, &found, needs) => found,
+            Some(found) if found.is_enough(needs) => found,
             Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,
         };
         found.records.retain(|it| it.name() == key.name);
-        let is_certain = self.is_enough(&hash, &found, needs);
+        let is_certain = found.is_enough(needs);
         let time = found.time_to_judge(self.now());
         let entry = Entry::new(found.records, time);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
-    }
-
-    /// False if what the command needs may be outside of the cluster.
-    // Rule unknown-is-not-absent (V16).
-    fn is_enough(&self, hash: &KeyHash, found: &FoundRecords, needs: Needs) -> bool {
-        if !found.may_lack {
-            return true;
-        }
-        if needs == Needs::AllRecords || found.records.is_empty() {
-            return false;
-        }
-        // The majority may have prolonged the key. Any other node must go on with its rate limiters.
-        !(found.is_missing_or_expired(found.asked) && self.host().awaits_majority(hash.0.key()))
     }
 
     /// Asks the other owners for a key that this node lacks or has only as expired. Without their
@@ -223,7 +217,7 @@ impl<H: Host> Keyspace<H> {
             return Some(found);
         }
         let now = self.now();
-        self.read_local_key(hash, |local| FoundRecords::of_key(local, now))
+        self.read_current_key(hash, now, |local| FoundRecords::of_key(local, now))
     }
 
     /// Like [`fetch`](Self::fetch), but a script or transaction finds its own writes.

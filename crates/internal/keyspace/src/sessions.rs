@@ -118,6 +118,12 @@ impl<H: Host> LocalRecords<'_, H> {
         self.node.store().session(id)
     }
 
+    /// False if this node may have missed writes at this cluster time.
+    // Rule catch-up-after-pause (N7).
+    pub(crate) fn are_current(&self, now: Time) -> bool {
+        !self.node.may_have_missed_writes(self.node.clock().from_cluster(now))
+    }
+
     /// True if a process outside of the cluster may hold further records.
     pub(crate) fn may_lack(&self) -> bool {
         self.node.expects_sessions(*self.ids.start(), self.host.local_time())
@@ -163,6 +169,19 @@ impl<H: Host> Keyspace<H> {
         let ids = hash.record_ids();
         let user = Some(&hash.0);
         host.read_own_copies(*ids.start(), |node| read(&LocalRecords { host, node, ids, user }))?
+    }
+
+    /// The same for the answer to a command that reads at `now`. Also `None` if the own copies may be
+    /// old.
+    pub(crate) fn read_current_key<R>(
+        &self,
+        hash: &KeyHash,
+        now: Time,
+        read: impl FnOnce(&LocalRecords<'_, H>) -> Option<R>,
+    ) -> Option<R> {
+        // The clock of a script stands still, also during a pause.
+        let now = if self.scope.now.is_some() { self.host().cluster_time() } else { now };
+        self.read_local_key(hash, |local| if local.are_current(now) { read(local) } else { None })
     }
 
     /// Calls `read` under the lock of a shard. `None` if this node may not serve the slot alone.

@@ -48,7 +48,7 @@ impl<H: Host> Keyspace<H> {
     /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
     pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
         let now = self.now();
-        self.read_local_key(&KeyHash::of(key), |local| match LocalString::of(key, local) {
+        self.read_current_key(&KeyHash::of(key), now, |local| match LocalString::of(key, local) {
             LocalString::Absent => Some(reply(None)),
             // Rule confirm-provisional (Q7).
             LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
@@ -89,13 +89,13 @@ impl<H: Host> Keyspace<H> {
     /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
     /// [`replace`](Self::replace) would make.
     fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
-        let record = self.read_local_key(&KeyHash::of(key), |local| {
+        let now = self.now();
+        let record = self.read_current_key(&KeyHash::of(key), now, |local| {
             let LocalString::OnlyRecord(id, data) = LocalString::of(key, local) else {
                 return None;
             };
             Some(Record { id, data: data.clone(), role: STRING, snapshot: None })
         })?;
-        let now = self.now();
         let expiry = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
         let is_usual = lives_on && !record.has_provisional_expiry();

@@ -82,7 +82,7 @@ impl TestHost {
         }
     }
 
-    /// A node that has just resumed from a pause. Its only peer never answers.
+    /// A node that has just had its first heartbeat after a pause. It has no link to its only peer.
     pub(crate) fn after_pause() -> Self {
         let host = Self::new();
         host.with_node(|node, now| {
@@ -90,10 +90,11 @@ impl TestHost {
             view.started(&"a".into(), node.incarnation());
             view.started(&"b".into(), Incarnation::of_start(now, 1));
             *node = Node::new(Options::new(node.incarnation(), "a".into()), view, now);
-            node.handle_heartbeat(now);
+            node.handle_heartbeat(None, now);
         });
         host.advance_clock(Duration::from_secs(3));
         host.with_node(Node::handle_tick);
+        host.with_node(|node, now| node.handle_heartbeat(None, now));
         host
     }
 
@@ -117,6 +118,14 @@ impl TestHost {
         let first = Self { node: a.clone(), peer: Some(b.clone()), ..host.clone() };
         first.run_for(Duration::from_secs(10));
         [first, Self { node: b, peer: Some(a), ..host }]
+    }
+
+    /// Ends a refusal for lack of a majority.
+    pub(crate) fn regain_majority(&self) {
+        self.with_node(|node, now| {
+            node.handle_minority(true, now);
+            node.handle_minority(false, now);
+        });
     }
 
     /// Advances the clock, while the two nodes get their ticks and messages.
@@ -249,10 +258,6 @@ impl Host for TestHost {
 
     fn is_minority(&self, _: SessionKey) -> bool {
         self.node.lock().is_minority()
-    }
-
-    fn awaits_majority(&self, _: SessionKey) -> bool {
-        self.node.lock().awaits_majority()
     }
 
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {

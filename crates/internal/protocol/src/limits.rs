@@ -297,9 +297,10 @@ pub const EPOCHS_AHEAD_MAX: u64 = 1 << 20;
 /// second or two, and a request has five (rule V15).
 pub const MERGING_MEMBERS_MS: u64 = 3_000;
 
-/// A node that reaches a majority again calls no key missing for this many milliseconds. It learns
-/// within a few round trips whether the majority has gone on without it (rule V16).
-pub const AFTER_MINORITY_MS: u64 = 1_000;
+/// After a pause or a refusal, a node waits this many milliseconds for a silent member while another
+/// cluster is in sight (rule N7). The larger cluster takes 3 s to begin a merge, and the members then
+/// move one by one.
+pub const MERGE_WAIT_MS: u64 = 10_000;
 
 /// Tombstones that one shard writes with neither a copy nor a token, per
 /// [`UNPROVEN_ENDS_WINDOW_MS`] (rule D13). That is 270 logouts per second and process, and 400 kB a

@@ -17,7 +17,6 @@
 //! For a node that refuses writes, the majority is another cluster in the claims of a loss, and in
 //! "there is no such session". Its ranges count as complete, so that what it holds stays readable:
 //! their reader asks [`Node::is_minority`](crate::Node::is_minority) before it calls a key absent.
-//! For a moment after the refusal, they are incomplete: it has yet to learn what the majority has done.
 //!
 //! The other causes keep a read or a commit from finishing, or concern all shards; the driver knows
 //! the latter.
@@ -28,7 +27,7 @@ use std::fmt;
 use session::{Incarnation, Slot, Time, VersionVector};
 
 use crate::cluster::Cluster;
-use crate::limits::{AFTER_MINORITY_MS, MERGING_MEMBERS_MS};
+use crate::limits::MERGING_MEMBERS_MS;
 use crate::liveness::ClockState;
 use crate::membership::{MemberName, View};
 use crate::persistence::Unrestored;
@@ -167,8 +166,6 @@ pub(crate) struct OutsideHolders {
     pub(crate) other_cluster_until: Time,
     /// True while this node refuses writes. The majority may go on without it (rule V16).
     pub(crate) is_minority: bool,
-    /// The last tick at which it was true, until this node has merged with the majority.
-    last_minority: Option<Time>,
     /// What may yet return from logs (rule J7).
     pub(crate) unrestored: Unrestored,
     /// Members of this process's previous cluster that have not followed it yet (rule V15).
@@ -210,33 +207,12 @@ impl OutsideHolders {
                     })
                 })
             }
-            Claim::RangeComplete(_) if self.has_just_regained_majority(now) => {
-                Some(UnavailableReason::OtherCluster)
-            }
             // Only a process that was a member before the slot was lost can have been its owner.
             Claim::RangeComplete(slot) => needed_logs.or(other_cluster).or_else(|| {
                 let lost_in = cluster.view.losses.get(&slot)?;
                 self.absent_member(cluster, now, |absent| absent.0 < *lost_in)
             }),
         }
-    }
-
-    pub(crate) fn handle_tick(&mut self, now: Time) {
-        if self.is_minority {
-            self.last_minority = Some(now);
-        } else if !self.has_just_regained_majority(now) && self.other_cluster_until <= now {
-            self.last_minority = None;
-        }
-    }
-
-    /// See [`Node::awaits_majority`](crate::Node::awaits_majority).
-    pub(crate) const fn awaits_majority(&self) -> bool {
-        self.last_minority.is_some()
-    }
-
-    /// A heartbeat counts towards the majority before its sender's cluster is in sight.
-    fn has_just_regained_majority(&self, now: Time) -> bool {
-        !self.is_minority && self.last_minority.is_some_and(|at| now.since(at) < AFTER_MINORITY_MS)
     }
 
     /// True while members of this process's previous cluster may be about to follow it, with
@@ -400,19 +376,6 @@ mod tests {
         let other = Some(UnavailableReason::OtherCluster);
         let later = NOW.plus(RETURN_WITHIN_MS);
         assert_eq!(reasons(&holders, &cluster, later), [None, other, other, other, None]);
-    }
-
-    #[test]
-    fn bound_after_minority_ms() {
-        let (mut holders, cluster) = member_of(pair());
-        holders.is_minority = true;
-        holders.handle_tick(NOW);
-        holders.is_minority = false;
-        let end = NOW.plus(AFTER_MINORITY_MS);
-        holders.handle_tick(end.minus(1));
-        let other = Some(UnavailableReason::OtherCluster);
-        assert_eq!(reasons(&holders, &cluster, end.minus(1)), [None, None, None, None, other]);
-        assert_eq!(reasons(&holders, &cluster, end), [None; 5]);
     }
 
     #[test]

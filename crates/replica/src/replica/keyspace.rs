@@ -150,10 +150,6 @@ impl Host for Replica {
         self.shared.driver.is_minority(key)
     }
 
-    fn awaits_majority(&self, key: SessionKey) -> bool {
-        self.shared.driver.awaits_majority(key)
-    }
-
     fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
         self.shared.driver.read_own_copies(key, read)
     }

@@ -151,6 +151,23 @@ async fn after_a_pause_a_hash_that_looks_expired_by_one_record_asks_the_peers() 
     assert_eq!(*keys.host().fetches.lock(), 1);
 }
 
+/// Tests rule catch-up-after-pause (N7): the end of an expired record would reach all nodes.
+#[tokio::test]
+async fn just_after_a_refusal_a_write_keeps_a_hash_that_the_majority_has_prolonged() {
+    let [host, majority] = TestHost::pair();
+    let [keys, majority] = [&host, &majority].map(TestHost::keyspace);
+    keys.hash_set(KEY, &[(b"user", b"ada")]).await.unwrap();
+    keys.expire(KEY, Expiry::InMs(1_000), ExpireIf::default()).await.unwrap();
+    *host.is_replication_late.lock() = true;
+    majority.expire(KEY, Expiry::InMs(60_000), ExpireIf::default()).await.unwrap();
+    host.run_for(Duration::from_secs(1));
+    host.regain_majority();
+    keys.hash_set(KEY, &[(b"cart", b"1")]).await.unwrap();
+    *host.is_replication_late.lock() = false;
+    host.run_for(Duration::from_secs(10));
+    assert_eq!(majority.hash(KEY).await.unwrap().len(), 2);
+}
+
 #[tokio::test]
 async fn only_the_first_write_shares_the_expiry() {
     for expiries_ms in [[None, None], [Some(1_000), None], [None, Some(1_000)]] {

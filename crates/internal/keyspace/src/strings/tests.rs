@@ -5,11 +5,10 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use protocol::Node;
-use protocol::limits::AFTER_MINORITY_MS;
 use tokio::time::Instant;
 
 use super::*;
+use crate::ExpireIf;
 use crate::limits::{FRESH_MS, MARKER_SPREADS_MS};
 use crate::test_host::{Keyspace, TestHost};
 
@@ -142,28 +141,42 @@ async fn bound_marker_spreads_ms() {
     }
 }
 
-/// Tests rule unknown-is-not-absent (V16): a minority meets the others again, and has yet to merge.
+/// Tests rule catch-up-after-pause (N7): a minority meets the others again, and has yet to catch up.
 #[tokio::test]
-async fn a_key_that_the_majority_may_have_prolonged_is_neither_absent_nor_swept() {
-    let host = TestHost::new();
+async fn a_key_that_the_majority_has_prolonged_is_neither_absent_nor_swept() {
+    let [host, majority] = TestHost::pair();
     let keys = host.keyspace();
-    keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
-    host.with_node(|node, now| {
-        node.handle_minority(true);
-        node.handle_tick(now);
-        node.handle_minority(false);
-        node.handle_other_cluster(now.plus(4 * AFTER_MINORITY_MS));
-    });
+    keys.set(KEY, b"ada", Expiry::InMs(1_000), Condition::Always).await.unwrap();
+    *host.is_replication_late.lock() = true;
+    majority.keyspace().expire(KEY, Expiry::InMs(60_000), ExpireIf::default()).await.unwrap();
+    host.run_for(Duration::from_secs(1));
+    host.regain_majority();
+    assert_eq!(keys.get_local(KEY, |_| ()), None);
+    keys.clean(KEY).await.unwrap();
     assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
-    for (reply, records) in [(Err(KeyspaceError::NotReady), 1), (Ok(None), 0)] {
-        host.advance_clock(Duration::from_millis(2 * AFTER_MINORITY_MS));
-        host.with_node(Node::handle_tick);
-        assert_eq!(keys.get_local(KEY, |_| ()).is_some(), reply.is_ok());
-        assert_eq!(keys.get(KEY).await, reply);
-        keys.clean(KEY).await.unwrap();
-        assert_eq!(host.with_node(|node, _| node.store().sessions()), records);
+}
+
+/// Tests rule catch-up-after-pause (N7).
+#[tokio::test]
+async fn just_after_a_refusal_commands_see_what_the_majority_has_done() {
+    let [host, majority] = TestHost::pair();
+    let [keys, majority] = [&host, &majority].map(TestHost::keyspace);
+    let [changed, deleted, created] = [b"a", b"b", b"c"].map(|name| Key { database: 0, name });
+    for key in [changed, deleted] {
+        keys.set(key, b"old", Expiry::Never, Condition::Always).await.unwrap();
     }
-    assert!(!host.with_node(|node, _| node.awaits_majority()));
+    *host.is_replication_late.lock() = true;
+    for key in [changed, created] {
+        majority.set(key, b"new", Expiry::Never, Condition::Always).await.unwrap();
+    }
+    assert_eq!(majority.delete(deleted).await, Ok(true));
+    host.regain_majority();
+    assert_eq!(keys.get_local(changed, |_| ()), None);
+    assert_eq!(keys.get(changed).await, Ok(Some(b"new".to_vec())));
+    host.regain_majority();
+    assert_eq!(keys.delete(created).await, Ok(true));
+    host.regain_majority();
+    assert_eq!(keys.set(deleted, b"x", Expiry::Never, Condition::IfPresent).await, Ok(false));
 }
 
 #[tokio::test]
@@ -176,20 +189,4 @@ async fn a_node_that_has_refused_nothing_lets_its_keys_expire_beside_another_clu
     assert_eq!(keys.get(KEY).await, Ok(None));
     keys.clean(KEY).await.unwrap();
     assert_eq!(host.with_node(|node, _| node.store().sessions()), 0);
-}
-
-#[tokio::test]
-async fn just_after_a_refusal_only_the_logout_of_a_missing_key_waits() {
-    let host = TestHost::new();
-    let keys = host.keyspace();
-    host.with_node(|node, now| {
-        node.handle_minority(true);
-        node.handle_tick(now);
-        node.handle_minority(false);
-    });
-    set(&keys).await;
-    assert_eq!(keys.delete(KEY).await, Ok(true));
-    assert_eq!(keys.delete(KEY).await, Err(KeyspaceError::NotReady));
-    host.advance_clock(Duration::from_millis(AFTER_MINORITY_MS));
-    assert_eq!(keys.delete(KEY).await, Ok(false));
 }

@@ -2,19 +2,20 @@
 //! process is authoritative.
 
 mod catch_up;
+mod missed_writes;
 mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use session::{HybridTime, Incarnation, SessionKey, Slot, Time};
 
-use crate::limits::{
-    EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS, STALLED_MS, SUSPECT_MS,
-};
+use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS};
 use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
 use crate::options::Options;
 use catch_up::CatchUp;
+pub(crate) use missed_writes::Absence;
+use missed_writes::AwaitedMember;
 use silence::Silence;
 
 /// The cluster as one shard sees it during one membership of its process.
@@ -38,6 +39,9 @@ pub(crate) struct Cluster {
     links_changed: Time,
     /// `None` without peers, and until their first heartbeat.
     silence: Option<Silence>,
+    /// The members that may have writes which this process has missed (rule N7). Only this field
+    /// outlives a membership. It has names, because a merge gives the members new incarnations.
+    pub(crate) awaited_members: BTreeMap<MemberName, AwaitedMember>,
     /// Generation and epoch of the last later view that was reported, and when.
     behind: Option<((u64, u64), Time)>,
     catch_up: CatchUp,
@@ -91,6 +95,7 @@ impl Cluster {
             connected: BTreeSet::new(),
             links_changed: now,
             silence: None,
+            awaited_members: BTreeMap::new(),
             behind: None,
             catch_up: CatchUp::new(now, others, options.slots()),
             sources: BTreeSet::new(),
@@ -217,20 +222,11 @@ impl Cluster {
             return;
         }
         self.links_changed = now;
+        if reachable {
+            self.note_new_link(process, now);
+        }
         if let Some(peer) = self.peers.get_mut(&process) {
             peer.silent_since = (!reachable).then_some(now);
-        }
-    }
-
-    pub(crate) fn handle_heartbeat(&mut self, now: Time) {
-        if !self.peers.is_empty() {
-            self.silence.get_or_insert_with(|| Silence::new(now)).handle_heartbeat(now);
-        }
-    }
-
-    pub(crate) const fn handle_tick(&mut self, now: Time) {
-        if let Some(silence) = &mut self.silence {
-            silence.handle_tick(now);
         }
     }
 
@@ -240,6 +236,7 @@ impl Cluster {
         peer.last_received = Some(now);
         peer.probed = None;
         peer.owes_answer = false;
+        self.note_sign_of_life(from, now);
         true
     }
 
@@ -393,32 +390,6 @@ impl Cluster {
     pub(crate) fn reachable_newcomers(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let newcomers = self.placement.newcomers().iter().copied();
         newcomers.filter(|newcomer| self.is_reachable(*newcomer))
-    }
-
-    /// For how many milliseconds a request without a token waits for the other owners before it is
-    /// told that there is no such session. 0 unless this owner may have missed the session. A
-    /// request may read many times since it `began`, but waits only once for peers that stay silent.
-    // Rule ask-after-silence (N6).
-    pub(crate) fn wait_after_silence_ms(&self, key: SessionKey, began: Time, now: Time) -> u64 {
-        let Some(silence) = &self.silence else { return 0 };
-        if !self.is_authoritative_for(key) {
-            return 0;
-        }
-        let mut owners = self.placement.owners(key.slot());
-        if silence.has_just_ended(now) && owners.any(|owner| owner != self.local) {
-            // Peers that have removed this process accept a new link, but answer no fetch. This
-            // process needs a moment more to learn of its removal.
-            let has_reconnected =
-                now.since(self.links_changed) < SUSPECT_MS && !self.connected.is_empty();
-            if has_reconnected { SUSPECT_MS } else { RECONNECT_GRACE_MS }
-        } else if silence.is_ongoing(now)
-            && !silence.has_waited(began)
-            && owners.any(|owner| self.is_reachable(owner))
-        {
-            STALLED_MS
-        } else {
-            0
-        }
     }
 
     // --- catching up ---

@@ -1,5 +1,4 @@
-//! Notices that no peer's heartbeat has arrived for a while, as in a pause of this process. Writers
-//! do not wait for a silent owner (rule C1), so this process may lack their new sessions.
+//! Notices that no peer's heartbeat has arrived for a while, or that this process has had no tick.
 
 use session::Time;
 
@@ -10,7 +9,7 @@ use crate::liveness::HEARTBEAT_LATE_MS;
 // Rule ask-after-silence (N6).
 #[derive(Clone, Copy, Hash)]
 pub(super) struct Silence {
-    /// The last heartbeat of any peer, or the end of a later pause.
+    /// The last heartbeat of any peer.
     heard: Time,
     ticked: Time,
     ended: Option<Time>,
@@ -30,15 +29,16 @@ impl Silence {
     }
 
     pub(super) const fn handle_tick(&mut self, now: Time) {
-        // The end of a pause stands for a heartbeat, because the peers may have closed their links.
-        if self.is_ongoing(now) && now.since(self.ticked) > HEARTBEAT_LATE_MS {
-            self.handle_heartbeat(now);
-        }
         self.ticked = now;
     }
 
+    /// True if the process has paused. Even an idle process has a tick for each heartbeat.
+    pub(super) const fn is_tick_late(&self, now: Time) -> bool {
+        now.since(self.ticked) > HEARTBEAT_LATE_MS
+    }
+
     /// True while all heartbeats are late, until the process has run for long enough to count as
-    /// cut off. This needs no tick, because a request may run first after a pause.
+    /// cut off.
     pub(super) const fn is_ongoing(&self, now: Time) -> bool {
         now.since(self.heard) > HEARTBEAT_LATE_MS && self.ticked.since(self.heard) <= SUSPECT_MS
     }

@@ -2,7 +2,7 @@
 //! them.
 
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, EndReason, HybridTime, Session, SessionHeader,
+    ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, Edit, EndReason, HybridTime, Session, SessionHeader,
     SessionKey, Time, Timestamp, Tombstone, VersionVector,
 };
 
@@ -64,6 +64,13 @@ impl Node {
         match commit.lifecycle {
             Lifecycle::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
             Lifecycle::List => return self.start_list(requester, commit, deadline, now),
+            // Rule catch-up-after-pause (N7): one of the user's sessions may have ended.
+            Lifecycle::Create(ref header) | Lifecycle::Replace(ref header, _)
+                if self.may_have_missed_writes(now)
+                    && self.user_limits.is_reached(&self.store, header) =>
+            {
+                return self.start_list(requester, commit, deadline, now);
+            }
             Lifecycle::Keep | Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::End(_) => {
             }
         }
@@ -77,6 +84,7 @@ impl Node {
             Some(StateRef::Alive(session)) => {
                 session.version.covers_all(&commit.context)
                     && !self.cluster.may_have_lost_ownership(commit.key.slot())
+                    && !self.lacks_current_copy(&commit, now)
             }
             None => commit.lifecycle.header().is_some(),
         };
@@ -85,6 +93,15 @@ impl Node {
         }
         let deadline = self.read_deadline(requester, deadline, now);
         self.start_read(PendingRead::for_commit(requester, commit, now, deadline), now);
+    }
+
+    /// True if the commit must fail after a write or an end that this node may have missed. All other
+    /// commits merge.
+    // Rule catch-up-after-pause (N7).
+    fn lacks_current_copy(&self, commit: &Commit, now: Time) -> bool {
+        self.may_have_missed_writes(now)
+            && (commit.lifecycle == Lifecycle::End(EndReason::Rotated)
+                || commit.edits.iter().any(Edit::is_conditional))
     }
 
     /// Continues with edits that waited for a newer copy.
@@ -106,7 +123,9 @@ impl Node {
             {
                 self.start_commit(ticket, commit, deadline, now);
             }
-            (OpenOutcome::Unavailable(_), _) if ends_without_copy(&commit) => {
+            (OpenOutcome::Unavailable(_), _)
+                if ends_without_copy(&commit) && !self.lacks_current_copy(&commit, now) =>
+            {
                 self.execute_locally(requester, &commit, now);
             }
             (OpenOutcome::NotFound, _) if self.ends_unknown_session(&commit) => {

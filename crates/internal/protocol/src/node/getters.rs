@@ -61,7 +61,8 @@ impl Node {
         self.cluster.is_authoritative_for(key)
     }
 
-    /// True if this node may serve its copies in the slot of `key` without asking another.
+    /// True if this node may serve its copies in the slot of `key` without asking another, unless it
+    /// [may have missed writes](Self::may_have_missed_writes).
     // Rule confirm-with-next-owner (N4).
     #[must_use]
     pub fn serves_alone(&self, key: SessionKey) -> bool {
@@ -93,12 +94,21 @@ impl Node {
                 .is_some()
     }
 
-    /// True from a refusal for lack of a majority until no other cluster is in sight any more. The
-    /// copies of this node may then have expiries that the majority has replaced.
-    // Rule unknown-is-not-absent (V16).
+    /// True after a pause or a refusal, until this node has caught up. Meanwhile its own copies may
+    /// be old, so read through [`open`](Self::open) or [`read_range`](Self::read_range).
+    // Rule catch-up-after-pause (N7).
     #[must_use]
-    pub const fn awaits_majority(&self) -> bool {
-        self.outside_holders.awaits_majority()
+    pub fn may_have_missed_writes(&self, now: Time) -> bool {
+        self.cluster.may_have_missed_writes(now)
+    }
+
+    /// True if the slot of `key` has lost its owners, and a member that has just joined may bring its
+    /// sessions back. That member knows of no sign-out at the new owners.
+    // Rule sign-out-everywhere (D8).
+    #[must_use]
+    pub fn may_get_returning_copy(&self, key: SessionKey) -> bool {
+        !self.cluster.placement.newcomers().is_empty()
+            && self.cluster.view.losses.contains_key(&key.slot())
     }
 
     /// True if the other owners of the slot of `key` may have sessions from a time in which this

@@ -85,6 +85,7 @@ impl Node {
         if !self.is_member() {
             return;
         }
+        self.notice_pause(now);
         self.cluster.handle_removal();
         self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
@@ -140,7 +141,8 @@ impl Node {
         self.memory = Memory::new(options.bytes_max);
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
-        let cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
+        let mut cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
+        cluster.awaited_members = std::mem::take(&mut self.cluster.awaited_members);
         std::mem::replace(&mut self.cluster, cluster).view
     }
 

@@ -31,7 +31,7 @@ use std::collections::VecDeque;
 use session::{HybridClock, Incarnation, Time};
 
 pub use self::getters::Lag;
-use crate::cluster::Cluster;
+use crate::cluster::{Absence, Cluster};
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::ends::{Ends, SessionEnd};
@@ -41,7 +41,7 @@ use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
 use crate::membership::View;
 use crate::memory::Memory;
-use crate::message::{Commit, Envelope, Lane, Message, Transmit};
+use crate::message::{Commit, Envelope, Lane, Message, STALE_NOTICE_BASE, Transmit};
 use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::persistence::Unrestored;
@@ -154,6 +154,7 @@ impl Node {
         if !self.is_member() {
             return;
         }
+        self.notice_pause(now);
         self.cluster.handle_reachable(peer, reachable, now);
         self.reporter.handle_members_changed();
         self.lanes.forget(peer);
@@ -176,9 +177,10 @@ impl Node {
         self.handle_tick(now);
     }
 
-    /// A heartbeat of any peer arrived. This causes no output, and needs no tick.
-    pub fn handle_heartbeat(&mut self, now: Time) {
-        self.cluster.handle_heartbeat(now);
+    /// A heartbeat arrived; `from` is `None` unless its sender is a member. This causes no output, and
+    /// needs no tick.
+    pub fn handle_heartbeat(&mut self, from: Option<Incarnation>, now: Time) {
+        self.cluster.handle_heartbeat(from, now);
     }
 
     /// The transport has measured the round trip to a peer, in milliseconds.
@@ -206,7 +208,10 @@ impl Node {
     /// This process begins or ceases to refuse writes for lack of a majority. Meanwhile it calls
     /// nothing lost, because the majority may have it.
     // Rule unknown-is-not-absent (V16).
-    pub const fn handle_minority(&mut self, is_minority: bool) {
+    pub fn handle_minority(&mut self, is_minority: bool, now: Time) {
+        if self.outside_holders.is_minority && !is_minority {
+            self.begin_catching_up(Absence::Refusal, now);
+        }
         self.outside_holders.is_minority = is_minority;
     }
 
@@ -231,11 +236,14 @@ impl Node {
             Message::Fetched { request, .. } if is_barrier(request) => {
                 self.lanes.handle_answer(from, Lane::Live, request);
             }
+            Message::Fetched { request, .. } if request >= STALE_NOTICE_BASE => {
+                self.pending_reads.note_stale_answer(request - STALE_NOTICE_BASE, from);
+            }
             Message::Fetched { request, synced, delta } => {
                 self.handle_fetched((from, epoch), request, synced, delta, now);
             }
             Message::FetchRange { request, range } => {
-                self.handle_fetch_range(from, request, &range);
+                self.handle_fetch_range(from, request, &range, now);
             }
             Message::FetchedRange { request, synced, deltas, next } => {
                 self.handle_fetched_range((from, epoch), request, synced, (deltas, next), now);
@@ -285,8 +293,8 @@ impl Node {
         if !self.is_member() {
             return self.expire_requests(now);
         }
-        self.cluster.handle_tick(now);
-        self.outside_holders.handle_tick(now);
+        self.notice_pause(now);
+        self.tick_catching_up(now);
         self.tick_handoff(now);
         self.tick_outbox(now);
         self.tick_repair(now);
@@ -311,6 +319,7 @@ impl Node {
     pub fn may_idle(&self, now: Time) -> bool {
         self.is_member()
             && self.is_synced()
+            && !self.may_have_missed_writes(now)
             && self.cluster.view.next_layout().is_none()
             && self.is_idle()
             && self.repair.may_idle(now)

@@ -10,7 +10,7 @@ use super::Node;
 use super::forward::PROBE;
 use crate::event::{Event, OpenOutcome, Ticket};
 use crate::limits::{PENDING_READS_MAX, RANGE_PAGE_SESSIONS_MAX};
-use crate::message::{Lane, Lifecycle, Message};
+use crate::message::{Lane, Message, STALE_NOTICE_BASE};
 use crate::range::{KeyRange, RangePage};
 use crate::read::{PendingRead, Purpose, ReadContext, ReadResult, first_page};
 use crate::store::{ApplyOutcome, StateRef};
@@ -50,7 +50,9 @@ impl Node {
         let required = token.map(|token| token.version).unwrap_or_default();
         self.observe(&required, now);
         let time = self.cluster.clock_state.to_cluster(now);
-        if let Some(opened) = self.read_context().open_locally(key, &required, may_expire, time) {
+        if !self.may_have_missed_writes(now)
+            && let Some(opened) = self.read_context().open_locally(key, &required, may_expire, time)
+        {
             let opened = self.read_context().unless_uncertain(opened, may_expire, now);
             // The clock is compared in a moment, so the read waits for that.
             let awaits_clock =
@@ -81,6 +83,8 @@ impl Node {
     pub(super) fn start_read(&mut self, mut read: PendingRead, now: Time) {
         self.counters.fetches += 1;
         self.retry_budget.earn();
+        // An owner leaves out what its batches carry, but this node may lack the base of a batch.
+        read.wants_full_copy = self.may_have_missed_writes(now);
         if let Some(copy) = self.leftover_copy(read.key) {
             read.request_copy = Some(copy);
         }
@@ -203,9 +207,7 @@ impl Node {
                 self.counters.unavailable += u64::from(!is_confirmed);
                 self.events.push_back(Event::RangeRead(ticket, page));
             }
-            Purpose::Commit(requester, ref commit)
-                if is_confirmed && commit.lifecycle == Lifecycle::List =>
-            {
+            Purpose::Commit(requester, ref commit) if is_confirmed && read.is_for_user() => {
                 self.resume_list(requester, (**commit).clone(), &read, now);
             }
             Purpose::Commit(requester, commit) => {
@@ -250,7 +252,19 @@ impl Node {
         }
         let delta = if dead { None } else { self.store.extract(key, &have) };
         let synced = self.cluster.is_authoritative_for(key);
+        self.send_stale_notice(from, request, now);
         self.send(from, Lane::Live, Message::Fetched { request, synced, delta });
+    }
+
+    /// Warns the peer if the next answer may lack writes. `synced: false` would not do: without a
+    /// synced owner, a read fails.
+    // Rule catch-up-after-pause (N7).
+    fn send_stale_notice(&mut self, to: Incarnation, request: u64, now: Time) {
+        let is_read = request != PROBE && request < STALE_NOTICE_BASE;
+        if is_read && (self.may_have_missed_writes(now) || self.is_minority()) {
+            let request = STALE_NOTICE_BASE + request;
+            self.send(to, Lane::Live, Message::Fetched { request, synced: false, delta: None });
+        }
     }
 
     pub(super) fn handle_fetched(
@@ -290,12 +304,19 @@ impl Node {
         self.note_answer((from, epoch), request, synced, now);
     }
 
-    pub(super) fn handle_fetch_range(&mut self, from: Incarnation, request: u64, range: &KeyRange) {
+    pub(super) fn handle_fetch_range(
+        &mut self,
+        from: Incarnation,
+        request: u64,
+        range: &KeyRange,
+        now: Time,
+    ) {
         let RangePage { sessions, next, .. } = first_page(&self.store, range);
         let whole =
             |(key, session): &(SessionKey, Session)| session.extract(*key, &VersionVector::new());
         let deltas = sessions.iter().map(whole).collect();
         let synced = self.cluster.is_authoritative_for(range.first);
+        self.send_stale_notice(from, request, now);
         self.send(from, Lane::Live, Message::FetchedRange { request, synced, deltas, next });
     }
 

@@ -3,6 +3,7 @@
 use session::{Incarnation, SessionKey, Slot, Time, VersionVector};
 
 use super::Node;
+use crate::cluster::Absence;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
 use crate::repair::{RepairAction, RoundStep, answer_root, shared_root};
@@ -13,6 +14,37 @@ use crate::violation::Violation;
 impl Node {
     // --- the side that catches up ---
 
+    /// Call it before anything changes the links that this process had before a pause.
+    pub(super) fn notice_pause(&mut self, now: Time) {
+        if self.cluster.handle_tick(now) {
+            self.begin_catching_up(Absence::Pause, now);
+        }
+    }
+
+    /// A pause or a refusal has ended. Comparisons that began earlier may miss the writes of that time.
+    // Rule catch-up-after-pause (N7).
+    pub(super) fn begin_catching_up(&mut self, absence: Absence, now: Time) {
+        self.cluster.await_members(absence, now);
+        for peer in self.cluster.peers() {
+            self.repair.stop(peer);
+        }
+    }
+
+    /// Compares also with peers that share no slot, to learn whether this node is still a member.
+    pub(super) fn tick_catching_up(&mut self, now: Time) {
+        for peer in self.cluster.peers() {
+            if self.cluster.awaits_comparison_with(peer) && self.cluster.is_reachable(peer) {
+                self.repair.schedule_unless_running(peer, now);
+            }
+        }
+        let expects_merge = now < self.outside_holders.other_cluster_until;
+        self.cluster.give_up_silent_members(expects_merge, now);
+        // A refusal may last for hours, and its end begins the wait again.
+        if self.is_minority() {
+            self.cluster.awaited_members.clear();
+        }
+    }
+
     pub(super) fn tick_repair(&mut self, now: Time) {
         for (peer, due) in self.repair.handle_tick(now, &mut self.lanes) {
             match due {
@@ -21,7 +53,10 @@ impl Node {
                     self.send_step(peer, round, RoundStep::Root, now);
                 }
                 RepairAction::Repeat(round, step) => self.send_step(peer, round, step, now),
-                RepairAction::Failed => self.counters.rounds_failed += 1,
+                RepairAction::Failed => {
+                    self.counters.rounds_failed += 1;
+                    self.cluster.stop_awaiting(peer);
+                }
             }
         }
         for peer in self.repair.peers() {
@@ -37,6 +72,7 @@ impl Node {
         if let Some(round) = self.repair.round_mut(from, round) {
             round.note_same(epoch.min(adopted));
             round.note_differing(Vec::new(), now);
+            self.cluster.note_comparison_begun(from);
         }
         self.advance_round(from, now);
     }
@@ -69,6 +105,7 @@ impl Node {
             // slots that it does not own yet.
             round.note_epoch(epoch.min(adopted));
             round.note_differing(differing, now);
+            self.cluster.note_comparison_begun(from);
         }
         self.advance_round(from, now);
     }
@@ -195,6 +232,7 @@ impl Node {
                 Message::Need { request, wants: wants.collect() }
             }
             RoundStep::Complete(epoch) => {
+                self.cluster.stop_awaiting(peer);
                 self.compared_with(peer, epoch, now);
                 Message::Compared { round }
             }

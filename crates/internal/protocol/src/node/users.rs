@@ -8,7 +8,7 @@ use session::{
 use super::Node;
 use crate::commit::{Displaced, Quorum, Requester, Target};
 use crate::event::CommitOutcome;
-use crate::message::Commit;
+use crate::message::{Commit, Lifecycle};
 use crate::profile::AppliedLimit;
 use crate::read::{PendingRead, Purpose};
 use crate::store::ApplyOutcome;
@@ -24,8 +24,9 @@ impl Node {
         self.user_limits.replace(applied, &self.store, now);
     }
 
-    /// Lists the sessions of a user, after asking the next owner if this node may have missed some.
-    // Rule confirm-with-next-owner (N4).
+    /// Lists the sessions of a user, after asking other owners if this node may have missed some. A
+    /// sign-in at the user's limit waits in the same way.
+    // Rules confirm-with-next-owner (N4), catch-up-after-pause (N7).
     pub(super) fn start_list(
         &mut self,
         requester: Requester,
@@ -33,7 +34,9 @@ impl Node {
         deadline: Time,
         now: Time,
     ) {
-        if !self.cluster.may_have_lost_ownership(commit.key.slot()) {
+        if !self.cluster.may_have_lost_ownership(commit.key.slot())
+            && !self.may_have_missed_writes(now)
+        {
             return self.answer_list(requester, commit.key, now);
         }
         // Nothing is ever stored under this key: the answer only tells who is synced.
@@ -46,8 +49,8 @@ impl Node {
         );
     }
 
-    /// Continues with a list after the next owner has answered. Unless that owner is synced, the
-    /// older layouts are still in force, and this node knows all sessions.
+    /// Continues with a list after other owners have answered. Unless the next owner is synced, the
+    /// older layouts are still in force. An owner that knows more than this node makes the list.
     pub(super) fn resume_list(
         &mut self,
         requester: Requester,
@@ -55,13 +58,18 @@ impl Node {
         read: &PendingRead,
         now: Time,
     ) {
-        let is_superseded = self
-            .cluster
-            .placement
-            .newest_owners(commit.key.slot())
-            .any(|owner| read.is_confirmed_by(owner));
+        let slot = commit.key.slot();
+        let placement = &self.cluster.placement;
+        let is_superseded = !placement.is_newest_owner(slot, self.cluster.local)
+            && placement.newest_owners(slot).any(|owner| read.is_confirmed_by(owner));
+        let is_behind = self.may_have_missed_writes(now) && read.has_current_answer();
+        let knows_all = !is_superseded && !is_behind;
+        let is_list = commit.lifecycle == Lifecycle::List;
         match requester {
-            _ if !is_superseded && self.cluster.is_authoritative_for(commit.key) => {
+            _ if !is_list && self.cluster.can_coordinate(commit.key) => {
+                self.execute_locally(requester, &commit, now);
+            }
+            _ if is_list && knows_all && self.cluster.is_authoritative_for(commit.key) => {
                 self.answer_list(requester, commit.key, now);
             }
             Requester::Local(ticket) => self.forward(ticket, commit, read.deadline, now),
@@ -163,6 +171,9 @@ impl Node {
 
     /// Ends the oldest sessions of users who have too many.
     pub(super) fn tick_user_limits(&mut self, now: Time) {
+        if self.may_have_missed_writes(now) {
+            return;
+        }
         for user in self.user_limits.due(now) {
             for key in self.user_limits.surplus(&self.store, &self.cluster, user, now) {
                 self.end_session(key, EndReason::MaxSessions, now);

@@ -73,6 +73,10 @@ impl ReadContext<'_> {
 
     /// The result of a pending read; `None` while it must wait.
     pub(crate) fn evaluate(&self, read: &PendingRead, now: Time) -> Option<ReadResult> {
+        if self.awaits_current_copy(read, now) {
+            let is_over = read.deadline <= now;
+            return is_over.then(|| ReadResult::unavailable(self.why_unfinished(read, now)));
+        }
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
             || !self.outside_holders.is_minority

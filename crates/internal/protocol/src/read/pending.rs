@@ -13,7 +13,7 @@ use crate::limits::{
     FETCH_RETRY_MS, HEDGE_AFTER_MS_MIN, PENDING_READS_FOR_PEERS_MAX, PENDING_READS_MAX,
     PENDING_READS_PER_PEER_MAX,
 };
-use crate::message::Commit;
+use crate::message::{Commit, Lifecycle};
 use crate::range::{KeyRange, RangePage};
 use crate::retry_budget::backoff_ms;
 use crate::unavailable::UnavailableReason;
@@ -59,6 +59,8 @@ struct SentFetch {
     tries: u32,
     /// `Some(synced)` once it has answered.
     answered: Option<bool>,
+    /// True if the peer may have missed writes (rule N7).
+    may_be_stale: bool,
 }
 
 impl PendingRead {
@@ -105,6 +107,17 @@ impl PendingRead {
             Purpose::Commit(Requester::Peer(peer, _), _) => Some(*peer),
             Purpose::Commit(Requester::Local(_), _) | Purpose::Open(_) | Purpose::Range(..) => None,
         }
+    }
+
+    /// True if this read precedes a list of a user's sessions, or a sign-in that counts them.
+    pub(crate) const fn is_for_user(&self) -> bool {
+        matches!(self.purpose, Purpose::Commit(..)) && self.key.is_user()
+    }
+
+    /// True for such a sign-in.
+    pub(crate) fn is_for_sign_in(&self) -> bool {
+        matches!(&self.purpose, Purpose::Commit(_, commit) if commit.lifecycle != Lifecycle::List)
+            && self.is_for_user()
     }
 
     /// True if `peer` should be asked now, for the first time or, if `may_repeat` allows it, again.
@@ -182,6 +195,16 @@ impl PendingRead {
     /// True if a synced owner has answered.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.asked.values().any(|asked| asked.answered == Some(true))
+    }
+
+    /// True if a synced owner that has missed no writes has answered.
+    pub(crate) fn has_current_answer(&self) -> bool {
+        self.asked.values().any(|asked| asked.answered == Some(true) && !asked.may_be_stale)
+    }
+
+    /// True if a node has said that it may have missed writes.
+    pub(crate) fn has_stale_answer(&self) -> bool {
+        self.asked.values().any(|asked| asked.may_be_stale)
     }
 
     pub(crate) fn has_any_answer(&self) -> bool {
@@ -330,6 +353,15 @@ impl PendingReads {
         asked.answered = Some(synced);
         self.answer_ms = (self.answer_ms * 7 + now.since(asked.at)) / 8;
         true
+    }
+
+    /// The next answer of `peer` may lack writes.
+    pub(crate) fn note_stale_answer(&mut self, number: u64, peer: Incarnation) {
+        if let Some(read) = self.waiting.get_mut(&number)
+            && let Some(asked) = read.asked.get_mut(&peer)
+        {
+            asked.may_be_stale = true;
+        }
     }
 
     pub(crate) fn numbers(&self) -> Vec<u64> {

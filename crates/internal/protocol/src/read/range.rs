@@ -49,7 +49,13 @@ impl ReadContext<'_> {
             Some(own) => session.join(own).is_ok(),
             None => true,
         });
-        // After a pause, the best page may be this node's own, with old copies (rule N6).
+        // The best page may be from a node that has missed the end of a session (rule N7).
+        if read.has_stale_answer() || self.cluster.may_have_missed_writes(now) {
+            for (_, page) in synced.clone() {
+                sessions.retain(|(key, _)| page.sessions.iter().any(|(other, _)| other == key));
+            }
+        }
+        // It may also have old copies (rules N6, N7).
         for (key, copy) in synced.flat_map(|(_, page)| &page.sessions) {
             if let Ok(at) = sessions.binary_search_by_key(key, |(key, _)| *key)
                 && !sessions[at].1.version.covers_all(&copy.version)

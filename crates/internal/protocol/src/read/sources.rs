@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use session::{HybridTime, Incarnation, Time, VersionVector};
 
 use super::{PendingRead, ReadContext, ReadResult};
-use crate::limits::RECONNECT_GRACE_MS;
+use crate::limits::{RECONNECT_GRACE_MS, SUSPECT_MS};
 use crate::store::StateRef;
 use crate::unavailable::UnavailableReason;
 
@@ -117,6 +117,33 @@ impl ReadContext<'_> {
         let has_waited = read.peer().is_some() || now.since(read.started) >= RECONNECT_GRACE_MS;
         !self.outside_holders.awaits_merging_members(self.cluster, now)
             && (have_answered || has_waited)
+    }
+
+    /// True while all known copies are from nodes that may have missed writes, and another node may
+    /// yet answer. One owner that has missed nothing is enough; otherwise the merged answers count.
+    // Rule catch-up-after-pause (N7).
+    pub(super) fn awaits_current_copy(&self, read: &PendingRead, now: Time) -> bool {
+        // A tombstone is valid no matter which node sent it. A sign-in cannot use another's copies.
+        if matches!(self.copy_for(read), Some(StateRef::Ended(_)))
+            || read.has_current_answer() && !read.is_for_sign_in()
+        {
+            return false;
+        }
+        let mut holders = self.cluster.possible_holders(read.key.slot());
+        let is_unanswered =
+            |holder| self.cluster.is_reachable(holder) && !read.has_answered(holder);
+        if !self.cluster.may_have_missed_writes(now) {
+            // A holder that is silent for so long is about to be suspected.
+            return read.has_stale_answer()
+                && now.since(read.started) < SUSPECT_MS
+                && holders.any(is_unanswered);
+        }
+        // The answers for a user have no sessions to merge, so only a comparison can help.
+        self.cluster.may_have_been_replaced(now)
+            || holders.any(|holder| {
+                is_unanswered(holder)
+                    || read.is_for_user() && self.cluster.awaits_comparison_with(holder)
+            })
     }
 
     /// True while a read without a token waits for owners whose sessions this node may have missed:

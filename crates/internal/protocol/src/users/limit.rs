@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use session::{Session, SessionKey, Time, Timestamp};
+use session::{Session, SessionHeader, SessionKey, Time, Timestamp};
 
 use super::keys::creates_sole_session;
 use super::list::live_sessions_of;
@@ -89,6 +89,12 @@ impl UserLimits {
             }
             Some(_) | None => Ok(None),
         }
+    }
+
+    /// True if a session with this header may be refused, or may displace another.
+    pub(crate) fn is_reached(&self, store: &Store, header: &SessionHeader) -> bool {
+        let (Some(limit), Some(user)) = (self.limit, &header.user) else { return false };
+        store.sessions_of(user.key()).count() >= limit.sessions_max
     }
 
     /// A session has appeared here: its user may have too many now, some of which began beyond a

@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod catching_up;
 mod clocks;
 mod commits;
 mod counted_ends;

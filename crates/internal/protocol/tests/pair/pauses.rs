@@ -30,6 +30,16 @@ fn resumed(count: usize, writer: usize, pause_ms: u64) -> Net {
     net
 }
 
+/// Host 0 has just heard from its peer again, after a cut.
+fn healed(cut_ms: u64) -> Net {
+    let mut net = Net::synced(2);
+    net.isolate(0);
+    net.run_ms(cut_ms);
+    net.reconnect();
+    net.run_ms(HEARTBEAT_MS);
+    net
+}
+
 fn finds_session(net: &mut Net) -> bool {
     assert!(net.session(0, key(1)).is_none(), "the session has arrived already");
     matches!(net.open(0, key(1), None), OpenOutcome::Session { .. })
@@ -86,7 +96,9 @@ fn heartbeats_that_overtake_the_session_do_not_end_the_asking() {
     let mut net = resumed(2, 1, 3_000);
     net.run_ms(SUSPECT_MS - TICK_MS);
     assert!(finds_session(&mut net));
-    net.run_ms(3 * TICK_MS);
+    net.lose_nothing();
+    net.run_until("it has caught up", |net| !net.node(0).may_have_missed_writes(net.now));
+    net.run_ms(HEARTBEAT_MS);
     assert_eq!(miss_ms(&mut net), 0);
 }
 
@@ -105,7 +117,7 @@ fn a_node_that_resumes_waits_for_a_link_that_its_peer_has_closed() {
 /// A peer that has removed the node answers none of its fetches.
 #[test]
 fn a_node_that_has_reconnected_waits_longer_for_an_answer() {
-    let mut net = resumed(2, 1, 10_000);
+    let mut net = healed(10_000);
     net.lose(|_| true);
     net.set_link(0, 1, false);
     let ticket = net.ask_open(0, key(1), None);
@@ -194,7 +206,7 @@ fn a_request_waits_once_in_a_cut_but_for_each_miss_after_a_pause() {
 
 #[test]
 fn a_miss_stays_a_miss_if_no_peer_answers() {
-    let mut net = resumed(2, 1, 3_000);
+    let mut net = healed(3 * HEARTBEAT_MS);
     net.crash(1);
     let hurried = net.ask_open_within(0, key(2), None, TICK_MS);
     let tickets: Vec<_> = (0..=PENDING_READS_MAX).map(|_| net.ask_open(0, key(2), None)).collect();

@@ -372,7 +372,7 @@ impl Net {
         match packet.sent {
             Payload::Heartbeat(beat) => {
                 target.liveness.handle_heartbeat(&name, beat, now);
-                node.handle_heartbeat(now);
+                node.handle_heartbeat(Some(packet.incarnation), now);
             }
             Payload::Frame(bytes) if parts::needs_parts(&bytes) => {
                 let mut assembler = Assembler::default();

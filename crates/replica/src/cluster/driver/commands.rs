@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::{
     Commit, CommitOutcome, Event, Lifecycle, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
 };
-use session::{EndReason, Population, SessionKey, Time, Tombstone, VersionToken};
+use session::{EndReason, Population, SessionHeader, SessionKey, Time, Tombstone, VersionToken};
 
 use super::shard::{Output, Pending};
 use super::{Driver, ends, millis, shard_of};
@@ -44,7 +44,14 @@ impl Driver {
     /// Opens a session for a client with that token. If this process was removed by mistake, the
     /// request waits until the process is a member again.
     pub(crate) async fn open(&self, key: SessionKey, token: Option<VersionToken>) -> OpenOutcome {
-        let (opened, is_local) = self.read(key, token).await;
+        let (mut opened, is_local) = self.read(key, token).await;
+        if !is_local
+            && let OpenOutcome::Session { session, .. } = &opened
+            && self.read_shard(key, |node| node.may_get_returning_copy(key)) == Some(true)
+            && let Some(end) = Box::pin(self.sign_out_of(&session.header)).await
+        {
+            opened = OpenOutcome::Ended(end);
+        }
         match &opened {
             OpenOutcome::Session { .. } if is_local => self.meters.opens_hit.count(),
             OpenOutcome::Session { .. } => self.meters.opens_fetched.count(),
@@ -59,6 +66,14 @@ impl Driver {
     pub(crate) async fn tombstone(&self, key: SessionKey) -> Option<Tombstone> {
         let (opened, _) = self.read(key, None).await;
         if let OpenOutcome::Ended(end) = opened { Some(end) } else { None }
+    }
+
+    /// The end of this session, if the owners know that its user has signed out everywhere.
+    // Rule sign-out-everywhere (D8).
+    async fn sign_out_of(&self, header: &SessionHeader) -> Option<Tombstone> {
+        let all = self.tombstone(header.user.as_ref()?.key()).await?;
+        let deadline = header.tombstone_deadline(all.signed_out_at());
+        all.ends_session_of(header.created).then_some(Tombstone { deadline, ..all })
     }
 
     /// The session, and whether this node has answered without asking another.

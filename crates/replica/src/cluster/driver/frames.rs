@@ -47,9 +47,10 @@ impl Driver {
                     self.take_time(peer, beat.sent);
                     self.idle_period.handle_heartbeat(beat.sent, now);
                 });
+                let from = self.peers.incarnation_of(peer);
                 // `call_all` would end the idle period (rule D18).
                 for shard in &self.shards {
-                    shard.lock().node.handle_heartbeat(self.clock.now());
+                    shard.lock().node.handle_heartbeat(from, self.clock.now());
                 }
             }
             (Ok(Frame::Envelope(envelope)), transport::Lane::Live | transport::Lane::Bulk)

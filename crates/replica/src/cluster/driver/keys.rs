@@ -23,10 +23,6 @@ impl Driver {
         self.read_shard(key, |node| node.serves_alone(key).then(|| read(node)))?
     }
 
-    pub(crate) fn awaits_majority(&self, key: SessionKey) -> bool {
-        self.read_shard(key, Node::awaits_majority) == Some(true)
-    }
-
     pub(crate) fn is_own_process(&self, process: Incarnation) -> bool {
         self.peers.own_incarnation(&self.peers.cluster().view) == Some(process)
     }

@@ -98,7 +98,7 @@ impl Driver {
         };
         if self.majority.note(reach, Instant::now()) {
             let refusal = self.majority.refusal();
-            self.call_all(|node, _| node.handle_minority(refusal.is_some()));
+            self.call_all(|node, now| node.handle_minority(refusal.is_some(), now));
             match refusal {
                 Some(refusal) => tracing::error!("{refusal}"),
                 None => tracing::info!("this node reaches a majority of the members again"),

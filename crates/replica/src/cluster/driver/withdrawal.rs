@@ -144,7 +144,7 @@ impl Driver {
         if withdrawal.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed) == is_withdrawn {
             return;
         }
-        self.call_all(|node, _| node.handle_minority(is_withdrawn));
+        self.call_all(|node, now| node.handle_minority(is_withdrawn, now));
         if is_withdrawn {
             tracing::error!("{}", withdrawn_message(&[], withdrawal.has_fixed_members));
         } else {
