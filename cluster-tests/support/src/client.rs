@@ -4,8 +4,8 @@
 //! node without taking effect twice.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::io::{ErrorKind, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -137,6 +137,17 @@ pub struct Client {
     agent: Agent,
 }
 
+/// See [`Client::start_get`].
+#[derive(Debug)]
+pub struct StartedRequest(TcpStream);
+
+impl StartedRequest {
+    /// The whole response, from its status line on.
+    pub fn finish(self) -> Result<String> {
+        Ok(std::io::read_to_string(self.0)?)
+    }
+}
+
 impl Default for Client {
     fn default() -> Self {
         Self::with_jar(CookieJar::default())
@@ -180,6 +191,15 @@ impl Client {
             request = request.config().output_buffer_size(path.len() + BUFFER_BYTES).build();
         }
         self.receive(request.call()?)
+    }
+
+    /// Returns once the request is in the socket of the node, even if the node is paused.
+    pub fn start_get(&self, node: SocketAddr, path: &str) -> Result<StartedRequest> {
+        let mut stream = TcpStream::connect(node)?;
+        stream.set_read_timeout(Some(self.timeout))?;
+        let headers = format!("Host: {node}\r\nCookie: {}\r\nConnection: close", self.jar.header());
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())?;
+        Ok(StartedRequest(stream))
     }
 
     /// A GET that must be answered with status 200.

@@ -133,6 +133,10 @@ impl Process {
         self.panics.load(Ordering::Relaxed)
     }
 
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     #[cfg(unix)]
     pub fn signal(&self, signal: Signal) -> Result<()> {
         kill_process(Pid::from_child(&self.child), signal).context("the process has ended")

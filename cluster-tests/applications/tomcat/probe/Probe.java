@@ -14,7 +14,7 @@ import org.apache.tomcat.util.modeler.Registry;
  *
  * <p>Arguments: a folder for files, our jar, the Redis ports of two nodes, and any jars of earlier
  * releases, the latest last. The property `only` is a regular expression that selects checks by
- * their names.
+ * their names. {@link Hangs} needs two more properties.
  */
 public final class Probe {
     interface Check {
@@ -70,6 +70,7 @@ public final class Probe {
                 upgrades.runWithGuards();
             }
         }
+        new Hangs(ours).run();
     }
 
     static void check(String name, Check check) {

@@ -171,8 +171,9 @@ impl Audit<'_> {
         self.may_have_lost_all_copies(exchange) || self.may_meet_stale_read(exchange)
     }
 
-    /// The port has no version token. So after a pause or in a split, its application can read an old
-    /// value and write that back, or miss the key that a logout must delete.
+    /// The port has no version token. So in a split, its application can read an old value and write
+    /// that back, or miss the key that a logout must delete. As with Redis, so can a request that has
+    /// read its key before a pause.
     fn may_meet_stale_read(&self, exchange: &Exchange) -> bool {
         let Some((isolation, since)) = self.cluster.isolation() else { return false };
         if exchange.sent >= self.repaired {
@@ -180,7 +181,10 @@ impl Audit<'_> {
         }
         match (self.cluster.site(), isolation) {
             (Site::Library, _) => false,
-            (Site::Port, _) | (Site::RefusingPort, Isolation::Pause) => exchange.answered >= since,
+            (Site::Port | Site::RefusingPort, Isolation::Pause) => {
+                exchange.sent <= since && exchange.answered >= since
+            }
+            (Site::Port, Isolation::Split) => exchange.answered >= since,
             (Site::RefusingPort, Isolation::Split) => {
                 exchange.answered >= since && exchange.sent < since + REFUSES_WITHIN
             }

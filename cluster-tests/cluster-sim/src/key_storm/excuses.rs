@@ -10,7 +10,7 @@ use crate::scenario::SECOND;
 /// A running node gets a write that it has missed within this time. It also outlasts a lease.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(4);
 
-/// A node notices a pause of this length, and then asks the others before it calls a key absent.
+/// A node notices a pause of this length, and then catches up before it answers.
 const NOTICED_PAUSE: Duration = SECOND;
 
 /// The circumstances of one round.
@@ -51,7 +51,8 @@ impl Excuses {
 
     /// "A slow node may serve old data": `write` may have succeeded without the node that serves `read`.
     pub(super) fn may_miss(&self, read: &Call, write: &Call) -> bool {
-        let Some(Disruption { fault, node, was_removed, ended, .. }) = self.disruption_of(write)
+        let Some(Disruption { fault, node, was_removed, began, ended, .. }) =
+            self.disruption_of(write)
         else {
             return false;
         };
@@ -65,6 +66,12 @@ impl Excuses {
         match fault {
             Fault::Crash | Fault::Join | Fault::Leave => false,
             Fault::Loss => read.sent < written + CATCHES_UP_WITHIN,
+            // The node catches up first (rule N7), unless the read has begun before the pause.
+            Fault::Pause
+                if ended - began >= NOTICED_PAUSE && written < ended && read.sent > began =>
+            {
+                false
+            }
             Fault::Pause => {
                 (may_ask || read.node == node || write.node == node)
                     && self.end_of(read) >= ended
@@ -78,7 +85,7 @@ impl Excuses {
         let Some(Disruption { fault, node, began, ended, .. }) = self.disruption else {
             return false;
         };
-        // The paused node asks for the sake of its own clients, not before it answers a peer (rule N6).
+        // Even a read that has begun before the pause asks again before it calls a key absent (rule N6).
         let is_noticed =
             fault == Fault::Pause && read.node == node && ended - began >= NOTICED_PAUSE;
         self.may_miss(read, creation) && !(is_noticed && self.end_of(creation) < ended)

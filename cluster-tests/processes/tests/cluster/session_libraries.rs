@@ -160,6 +160,7 @@ fn with_each_example(test: fn(&str)) {
     });
 }
 
+/// Tests rule catch-up-after-pause (N7).
 #[test]
 fn a_node_catches_up_after_a_pause() {
     with_each_example(|example| {
@@ -174,13 +175,16 @@ fn a_node_catches_up_after_a_pause() {
         n1.log_out(&leaves);
         let arrives = n1.log_in();
 
+        let waiting = [&stays, &leaves, &arrives]
+            .map(|jar| Client::with_jar(jar.clone()).start_get(n3.http, "/").unwrap());
         n3.process.signal(Signal::CONT).unwrap();
-        // The count may be stale, but a session from before the pause is never missing.
-        assert_ne!(n3.visit(&stays), Page::Guest);
-        n3.wait_for_guest(&leaves);
-        n3.wait_for_session(&arrives);
-        // A stale visit to the ended session has not revived it.
-        n1.wait_for_guest(&leaves);
+        let visit = format!("Visit {}.", count + 2);
+        for (request, expected) in waiting.into_iter().zip([&visit, "location: /login", "Visit 1."])
+        {
+            let response = request.finish().unwrap();
+            assert!(response.contains(expected), "no `{expected}` in {response}");
+        }
+        assert_eq!(n1.visit(&leaves), Page::Guest);
     });
 }
 

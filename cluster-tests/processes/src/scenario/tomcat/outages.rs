@@ -20,20 +20,20 @@ const LOG_FOLDER: &str = "REPLICA__PERSISTENCE__DIR";
 
 pub(super) fn a_tomcat_catches_up_after_its_node_has_paused(site: &mut Site) -> Result<()> {
     let mut writes = log_in_everywhere(site, "nia")?;
-    let leaves = log_in_everywhere(site, "oli")?;
+    let mut leaves = log_in_everywhere(site, "oli")?;
 
     site.cluster.pause(VICTIM)?;
     let is_removed = || site.cluster.status(0).is_ok_and(|it| members(&it).len() < NODES);
     site.cluster.wait_until("the paused node is removed", is_removed)?;
     writes.expect(0, "set?k=user&v=noa", "nia")?;
     leaves.clone().expect(0, "logout", "null")?;
-    let arrives = site.log_in(0, "pam")?;
+    let mut arrives = site.log_in(0, "pam")?;
     expect_unavailable(&writes.get(VICTIM, USER)?)?;
 
     site.cluster.resume(VICTIM)?;
-    wait_for_user(&writes, VICTIM, "nia", "noa")?;
-    wait_for_user(&leaves, VICTIM, "oli", GUEST)?;
-    wait_for_user(&arrives, VICTIM, GUEST, "pam")?;
+    writes.expect(VICTIM, USER, "noa")?;
+    leaves.expect(VICTIM, USER, GUEST)?;
+    arrives.expect(VICTIM, USER, "pam")?;
     site.cluster.wait_for_full_copies()
 }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-use crate::cluster::{Credentials, Setup};
+use crate::cluster::{Credentials, Nodes as _, Setup};
 use crate::ports::free_tcp_ports;
 use crate::process;
 use crate::scenario::load_test::start_founders;
@@ -66,6 +66,8 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     }
     start_founders(&mut cluster, NODES)?;
     let mut probe = Command::new(&java);
+    probe.arg(format!("-DfirstNode={}", cluster.process(0)?.id()));
+    probe.arg(format!("-DsecondHttp={}", cluster.http(1)));
     probe.args(JAVA_OPTIONS.split(' ')).args(["-cp", &class_path, "Probe"]);
     probe.arg(folder).arg(jar).args(&ports[..2]).args(old_jars);
     let output = probe.output().with_context(|| format!("cannot run {java}"))?;

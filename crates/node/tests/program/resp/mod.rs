@@ -17,6 +17,8 @@ mod monitors;
 mod moving;
 mod old_locks;
 mod operators;
+#[cfg(target_os = "linux")]
+mod pauses;
 mod races;
 mod sandbox;
 mod scripts;
