@@ -27,41 +27,17 @@
 //! released   former_names keeps the methods that programs may still call
 //! ```
 
-mod additions;
-mod batches;
-mod claims;
-mod counters;
-mod deferred;
-mod elements;
-mod entry;
-mod events;
-mod eviction;
+mod atomicity;
+mod commands;
 mod former_names;
-mod hashes;
 mod host;
-mod inspection;
-mod keys;
-mod large_sets;
-mod leases;
+mod layout;
 mod limits;
-mod locks;
-mod migration;
-mod number;
-mod own_writes;
-mod provisional;
-mod reading;
-mod record;
-mod sessions;
-mod sets;
-mod snapshots;
-mod sorted_sets;
-mod strings;
-mod sweep;
+mod meaning;
+mod records;
+mod scope;
 #[cfg(test)]
 mod test_host;
-mod turns;
-mod upgrade;
-mod writing;
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -72,15 +48,15 @@ use session::Time;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub use self::batches::{Batch, Turns};
-pub use self::events::Message;
+pub use self::atomicity::batches::{Batch, Turns};
+pub use self::atomicity::turns::Turn;
+pub use self::commands::inspection::{KeyCount, RecordSummary};
+pub use self::commands::locks::SharedLock;
+pub use self::commands::sorted_sets::{ScoreCounts, ScoreIf};
 pub use self::host::{Host, NewSession, Settings};
-pub use self::inspection::{KeyCount, RecordSummary};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
-pub use self::locks::SharedLock;
-pub use self::sessions::RecordId;
-pub use self::sorted_sets::{ScoreCounts, ScoreIf};
-pub use self::turns::Turn;
+pub use self::records::access::RecordId;
+pub use self::records::events::Message;
 
 /// The keys of all databases. Clones share them, and keep the node running.
 #[derive(Clone)]
@@ -94,16 +70,16 @@ pub struct Keyspace<H: Host> {
 struct Scope {
     /// The time at which the clock of a [`Batch`] has stopped.
     now: Option<Time>,
-    turns: turns::TurnPolicy,
+    turns: atomicity::turns::TurnPolicy,
     /// See [`Keyspace::taking_over_if`].
     takes_over: bool,
     /// True if a new lease need only reach its first owner, with which it may be lost.
     skips_backups: bool,
     /// True while it takes the turns of several keys.
     has_several_keys: bool,
-    command: Option<Arc<deferred::CommandState>>,
+    command: Option<Arc<scope::command::CommandState>>,
     /// Only the handle of a [`Batch`] has it.
-    provisional: Option<Arc<parking_lot::Mutex<provisional::Provisional>>>,
+    provisional: Option<Arc<parking_lot::Mutex<scope::provisional::Provisional>>>,
 }
 
 /// A handle that keeps neither the keyspace nor its node running.
@@ -116,13 +92,13 @@ struct Inner<H: Host> {
     is_final: Box<NameFilter>,
     /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
     additions: Vec<Mutex<()>>,
-    queues: turns::Queues<H>,
-    snapshots: snapshots::Snapshots,
+    queues: atomicity::turns::Queues<H>,
+    snapshots: records::snapshots::Snapshots,
     /// When an owner has last refused a write for lack of memory.
     last_full: parking_lot::Mutex<Option<Instant>>,
-    yielded: leases::YieldedLeases,
+    yielded: atomicity::leases::YieldedLeases,
     lease_creation_time: parking_lot::Mutex<Duration>,
-    large_sets: large_sets::LargeSets,
+    large_sets: records::large_sets::LargeSets,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
     expired: AtomicU64,
@@ -303,19 +279,19 @@ impl<H: Host> Keyspace<H> {
             settings,
             is_final: Box::new(is_final),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
-            queues: turns::Queues::default(),
-            snapshots: snapshots::Snapshots::default(),
+            queues: atomicity::turns::Queues::default(),
+            snapshots: records::snapshots::Snapshots::default(),
             last_full: None.into(),
-            yielded: leases::YieldedLeases::default(),
+            yielded: atomicity::leases::YieldedLeases::default(),
             lease_creation_time: Duration::ZERO.into(),
-            large_sets: large_sets::LargeSets::default(),
+            large_sets: records::large_sets::LargeSets::default(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),
             expired: AtomicU64::new(0),
             messages_dropped: AtomicU64::new(0),
         });
         host.register(WeakKeyspace(Arc::downgrade(&inner)));
-        tokio::spawn(sweep::run(WeakKeyspace(Arc::downgrade(&inner))));
+        tokio::spawn(records::sweep::run(WeakKeyspace(Arc::downgrade(&inner))));
         Ok(Self { inner, scope: Scope::default() })
     }
 
@@ -361,7 +337,7 @@ impl Expiry {
     /// The time that it names for a key that would expire at `before`.
     fn resolve(self, before: Time, now: Time, host: &impl Host) -> Time {
         match self {
-            Self::Never => record::NEVER,
+            Self::Never => layout::record::NEVER,
             Self::Keep => before,
             Self::InMs(ms) => Time(now.0.saturating_add_signed(ms)),
             Self::AtMs(ms) => Time(ms.saturating_sub(host.wall_jump_ms()).try_into().unwrap_or(0)),

@@ -1,0 +1,146 @@
+//! Runs the commands of a script or of a transaction: under the turns of their keys, with a stopped
+//! clock, and with [provisional expiries](crate::scope::provisional).
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use session::Time;
+use tokio::time::Instant;
+
+use crate::atomicity::turns::{Turn, TurnPolicy};
+use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER, TURNS_MAX};
+use crate::scope::provisional::Provisional;
+use crate::{Expiry, Host, Key, Keyspace, Result, Scope};
+
+/// The turns of some keys. Dropping them lets the next commands for these keys run.
+pub struct Turns<H: Host>(Vec<Turn<H>>);
+
+/// A script or a transaction that has begun.
+pub struct Batch<H: Host> {
+    /// The handle from which the batch was begun. For a script, it may be that of a transaction.
+    outer: Keyspace<H>,
+    keys: Keyspace<H>,
+    turns: Turns<H>,
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Waits for the turns of the first [`TURNS_MAX`] keys, for at most `resp.wait_max`. All nodes
+    /// take them in the order of their names, so no two wait for each other. Within a transaction
+    /// that has turns, it takes none.
+    // Rule turn-needs-lease (Q1).
+    pub async fn take_turns(&self, keys: &[Key<'_>]) -> Result<Turns<H>> {
+        let mut turns = Turns(Vec::new());
+        if self.scope.turns == TurnPolicy::Held {
+            return Ok(turns);
+        }
+        let mut distinct: Vec<Key<'_>> = Vec::new();
+        for key in keys {
+            if distinct.len() < TURNS_MAX && !distinct.contains(key) {
+                distinct.push(*key);
+            }
+        }
+        distinct.sort_unstable();
+        let until = Instant::now() + self.inner.settings.wait_max;
+        let mut taker = self.clone();
+        taker.scope.has_several_keys = distinct.len() > 1;
+        for key in distinct {
+            turns.0.push(taker.take_turn_until(key, until).await?);
+        }
+        Ok(turns)
+    }
+
+    /// Begins a script. End it with [`Batch::finish`] or [`Batch::abort`]; otherwise its new keys
+    /// expire with its turns.
+    #[must_use]
+    pub fn begin_script(&self, turns: Turns<H>) -> Batch<H> {
+        self.forget_expected_expiries();
+        let provisional = Provisional::for_script(turns.end(self.host().cluster_time()));
+        self.begin(turns, TurnPolicy::Held, provisional)
+    }
+
+    /// Begins a transaction that will give these keys these expiries. Without `turns`, each of its
+    /// commands takes a turn as it would alone.
+    #[must_use]
+    pub fn begin_transaction(&self, turns: Turns<H>, expiries: &[(Key<'_>, Expiry)]) -> Batch<H> {
+        let now = self.now();
+        let mut provisional = Provisional::default();
+        for (key, expiry) in expiries {
+            // The key must last until the command that sets its expiry.
+            let time = expiry.resolve(now, now, self.host()).max(now.plus(LEASE_MS));
+            provisional.plan(*key, time);
+        }
+        let policy = if turns.0.is_empty() { self.scope.turns } else { TurnPolicy::Held };
+        self.begin(turns, policy, provisional)
+    }
+
+    /// The clock stops, so that no key expires between two commands. Otherwise `INCR` after `EXISTS`
+    /// could create a counter that never expires.
+    fn begin(&self, turns: Turns<H>, policy: TurnPolicy, provisional: Provisional) -> Batch<H> {
+        let scope = Scope {
+            now: Some(self.now()),
+            turns: policy,
+            provisional: Some(Arc::new(provisional.into())),
+            ..self.scope.clone()
+        };
+        Batch { outer: self.clone(), keys: self.with_scope(scope), turns }
+    }
+}
+
+impl<H: Host> Batch<H> {
+    /// The handle for the commands.
+    #[must_use]
+    pub const fn keys(&self) -> &Keyspace<H> {
+        &self.keys
+    }
+
+    /// Renews the turns if that is due. Call it before each command. False if another node may have
+    /// one of them by now.
+    pub async fn keep_turns(&mut self) -> bool {
+        let is_lost = join_all(self.turns.0.iter_mut().map(Turn::keep)).await.contains(&false);
+        if is_lost {
+            tracing::debug!(target: "keyspace::batches",
+                "a running script or transaction has lost its lease");
+        }
+        !is_lost
+    }
+
+    /// Makes the new keys of a script last as long as its turns. Call it after
+    /// [`keep_turns`](Self::keep_turns). After an error, the script must stop.
+    pub async fn keep_new_keys(&self) -> Result<()> {
+        self.keys.prolong_provisional(self.turns.end(self.keys.host().cluster_time())).await
+    }
+
+    /// Ends a script. The keys to which it has given no expiry now have none.
+    pub async fn finish(self) -> Result<()> {
+        self.keys.remove_provisional(&self.outer).await
+    }
+
+    /// Ends a script that was cut short. The new keys to which it has given no expiry are removed,
+    /// because a later command might have given them one.
+    pub async fn abort(self) {
+        self.keys.discard_provisional().await;
+    }
+}
+
+impl<H: Host> Turns<H> {
+    /// When another node can take one of the turns, should this node crash now.
+    fn end(&self, now: Time) -> Time {
+        let mut end = now.plus(LEASE_MS);
+        for lease_end in self.0.iter().filter_map(Turn::lease_end) {
+            end = end.min(lease_end);
+        }
+        // A script goes on after it has lost a turn.
+        end.max(now.plus(LEASE_RENEWED_AFTER.as_millis() as u64))
+    }
+}
+
+impl<H: Host> Drop for Turns<H> {
+    fn drop(&mut self) {
+        for turn in self.0.drain(..) {
+            turn.finish();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

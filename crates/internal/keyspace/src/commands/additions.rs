@@ -1,0 +1,231 @@
+//! Commands that add to the number in a string or in a field of a hash.
+//!
+//! A node makes one addition to a key at a time, and waits for all owners. So the sum that it
+//! answers lacks at most one addition of each other node. That would let more attempts pass than a
+//! limit for logins allows, so additions to a counter near zero also take the turn of its key.
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::atomicity::claims::WithoutTurn;
+use crate::atomicity::turns::TurnPolicy;
+use crate::layout::counters;
+use crate::layout::number::Number;
+use crate::layout::record::{VALUE, field_register, read_field, write_field};
+use crate::limits::{ADDITION_LOCKS, EXACT_ADDITIONS_MAX};
+use crate::meaning::entry::Entry;
+use crate::records::access::KeyHash;
+use crate::records::reading::Needs;
+use crate::records::writing::{Attempt, Restarts};
+use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+
+/// What is added. It decides which values count as numbers.
+#[derive(Clone, Copy)]
+enum Amount {
+    Integer(i64),
+    Decimal(Number),
+}
+
+impl Amount {
+    fn number(self) -> Number {
+        match self {
+            Self::Integer(integer) => integer.into(),
+            Self::Decimal(number) => number,
+        }
+    }
+
+    /// True if fewer than [`EXACT_ADDITIONS_MAX`] such amounts lie between a value and zero.
+    fn is_near_zero(self, value: Option<&[u8]>) -> bool {
+        let Some(held) = Number::parse(value.unwrap_or(b"0")) else { return false };
+        held.is_within(EXACT_ADDITIONS_MAX, self.number())
+    }
+
+    fn added_to(self, value: Option<&[u8]>) -> Result<Number> {
+        let value = value.unwrap_or(b"0");
+        let sum = match self {
+            Self::Integer(_) => {
+                let held = Number::parse_integer(value).ok_or(KeyspaceError::NotAnInteger)?;
+                held.checked_add(self.number()).filter(|sum| sum.to_integer().is_some())
+            }
+            Self::Decimal(number) => {
+                Number::parse(value).ok_or(KeyspaceError::NotAFloat)?.checked_add(number)
+            }
+        };
+        sum.ok_or(KeyspaceError::Overflow)
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Adds to a string, or to the `field` of a hash, and returns the sum. What does not exist
+    /// counts as 0. Only [`KeyspaceError::Uncertain`] leaves open whether the amount was added.
+    pub async fn add_integer(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: i64,
+    ) -> Result<i64> {
+        let sum = self.add_in_turn(key, field, Amount::Integer(amount)).await?;
+        sum.to_integer().ok_or(KeyspaceError::Overflow)
+    }
+
+    /// The same for numbers with a fraction, which come and go as text.
+    pub async fn add_decimal(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: &[u8],
+    ) -> Result<Vec<u8>> {
+        let amount = Amount::Decimal(Number::parse(amount).ok_or(KeyspaceError::NotAFloat)?);
+        Ok(self.add_in_turn(key, field, amount).await?.to_string().into_bytes())
+    }
+
+    /// In a burst on a new counter, all additions find it near zero, and only the first need the turn.
+    async fn add_in_turn(
+        &self,
+        key: Key<'_>,
+        field: Option<&[u8]>,
+        amount: Amount,
+    ) -> Result<Number> {
+        let until = Instant::now() + self.inner.settings.wait_max;
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        while claim.is_pending() {
+            let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+            if !amount.is_near_zero(value_of(&entry, field)?.as_deref()) {
+                break;
+            }
+            claim.wait().await?;
+        }
+
+        let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
+        let locked = timeout_at(until, self.inner.additions[lock].lock()).await;
+        let _guard = locked.map_err(|_| self.miss_turn())?;
+        let is_single = self.scope.turns == TurnPolicy::EachCommand;
+        let mut restarts = Restarts::new();
+        loop {
+            let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
+            let Ok(lookup) = found else { return Err(KeyspaceError::NotReady) };
+            let entry = self.prepare_write(key, lookup?.entry).await?;
+            // The client may have given up and repeated the command, which would count twice.
+            if Instant::now() > until {
+                return Err(self.miss_turn());
+            }
+            let value = value_of(&entry, field)?;
+            let sum = amount.added_to(value.as_deref())?;
+            if entry.is_write_blocked {
+                return Ok(sum);
+            }
+            match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
+                // Other nodes add without the turn, and may lack only this addition.
+                Ok(Attempt::Written) if is_single && !amount.is_near_zero(value.as_deref()) => {
+                    self.close_snapshot(&KeyHash::of(key));
+                    return self.confirm_edits().await.map(|()| sum);
+                }
+                Ok(Attempt::Written) => return Ok(sum),
+                Ok(Attempt::Conflict) => restarts.pause().await?,
+                Err(KeyspaceError::Overflow) => {
+                    return Box::pin(self.write_sum(key, field, sum)).await.map(|()| sum);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn add_to_counters(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        field: Option<&[u8]>,
+        exists: bool,
+        amount: Number,
+    ) -> Result<Attempt> {
+        let register = field.map_or(VALUE, field_register);
+        let record = entry.record_to_add_to(&register);
+        let mut edits = counters::add(record, &register, amount).ok_or(KeyspaceError::Overflow)?;
+        let Some(field) = field else {
+            // A new string gets no value, so a concurrent `SET` counts as the earlier command.
+            return self.add((key, Kind::String), entry, record, edits).await;
+        };
+        if !exists {
+            edits.push(write_field(field, b"0"));
+            self.check_growth(entry, &entry.registers()?, &edits[edits.len() - 1..])?;
+            // A removal of the field leaves the counters that it has not seen.
+            Box::pin(self.remove_fields(entry, &[register])).await?;
+        }
+        self.add((key, Kind::Hash), entry, record, edits).await
+    }
+
+    /// Makes room in the counters, after amounts of about 2^63 in total. Like any write, this
+    /// replaces concurrent additions.
+    async fn write_sum(&self, key: Key<'_>, field: Option<&[u8]>, sum: Number) -> Result<()> {
+        let sum = sum.to_string().into_bytes();
+        let written = match field {
+            Some(field) => self.hash_set(key, &[(field, &sum)]).await.map(drop),
+            None => self.set(key, &sum, Expiry::Keep, Condition::Always).await.map(drop),
+        };
+        match written {
+            Err(KeyspaceError::Unavailable) => Err(KeyspaceError::Uncertain),
+            written => written,
+        }
+    }
+}
+
+fn value_of(entry: &Entry, field: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+    let Some(field) = field else { return Ok(entry.string()?.map(<[u8]>::to_vec)) };
+    let registers = entry.registers()?;
+    let register = registers.get_key_value(&field_register(field));
+    Ok(register.and_then(|(name, it)| read_field(name, it)).map(|(_, value)| value.to_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::test_host::TestHost;
+
+    /// Two keyspaces on one host share their records and nothing else, as two nodes do.
+    #[tokio::test]
+    async fn only_a_small_count_waits_for_the_turn_and_none_fails_without_it() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace(), host.keyspace()];
+        let key = Key { database: 0, name: b"attempts" };
+        let _turns = there.take_turns(&[key]).await.unwrap();
+        let client = here.for_clients();
+        for (field, step) in [(None, 1), (None, -1), (None, 50), (Some(&b"field"[..]), 1)] {
+            here.add_integer(key, field, 19 * step).await.unwrap();
+            assert_eq!(client.add_integer(key, field, step).now_or_never(), None);
+            here.add_integer(key, field, step).await.unwrap();
+            tokio::task::yield_now().await;
+            assert_eq!(client.add_integer(key, field, step).now_or_never(), Some(Ok(21 * step)));
+            here.delete(key).await.unwrap();
+        }
+        assert_eq!(client.add_integer(key, None, 1).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn an_addition_whose_turn_comes_after_wait_max_is_not_made() {
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
+        let key = Key { database: 0, name: b"attempts" };
+        let earlier: Vec<_> =
+            keys.inner.additions.iter().map(|it| it.try_lock().unwrap()).collect();
+        let mut late = pin!(keys.add_integer(key, None, 1));
+        assert_eq!(late.as_mut().now_or_never(), None);
+        drop(earlier);
+        tokio::time::sleep(2 * TestHost::WAIT_MAX).await;
+        assert_eq!(late.await, Err(KeyspaceError::NotReady));
+        assert!(keys.has_missed_turn());
+        assert_eq!(keys.get(key).await, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn an_addition_that_stays_behind_others_reports_a_busy_key() {
+        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
+        let key = Key { database: 0, name: b"attempts" };
+        let earlier: Vec<_> =
+            keys.inner.additions.iter().map(|it| it.try_lock().unwrap()).collect();
+        assert_eq!(keys.add_integer(key, None, 1).await, Err(KeyspaceError::NotReady));
+        assert!(keys.has_missed_turn());
+        drop(earlier);
+    }
+}

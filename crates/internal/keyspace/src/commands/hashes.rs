@@ -1,0 +1,237 @@
+//! Commands for hashes. Each field is a register, so concurrent writes of different fields all stay.
+
+use std::collections::BTreeMap;
+
+use session::{AttributeName, Edit};
+
+use crate::atomicity::claims::WithoutTurn;
+use crate::layout::counters::Counters;
+use crate::layout::record::{NEVER, Record, field_register, read_field, write_field};
+use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
+use crate::meaning::entry::{Entry, Registers};
+use crate::records::writing::{Attempt, Restarts};
+use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
+
+/// What a register takes in a record, besides its name and its content.
+const REGISTER_BYTES: usize = 24;
+
+impl<H: Host> Keyspace<H> {
+    /// All fields with their values.
+    pub async fn hash(&self, key: Key<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let mut pairs = Vec::new();
+        self.visit_hash(key, |field, value| pairs.push((field.to_vec(), value.to_vec()))).await?;
+        Ok(pairs)
+    }
+
+    /// Calls `visit` with each field and its value, so that the caller copies only what it needs.
+    pub async fn visit_hash(
+        &self,
+        key: Key<'_>,
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<()> {
+        let entry = self.entry(key).await?;
+        for (name, content) in &entry.registers()? {
+            if let Some((field, value)) = read_field(name, content) {
+                visit(field, value);
+            }
+        }
+        Ok(())
+    }
+
+    /// The values of these fields.
+    pub async fn hash_values(
+        &self,
+        key: Key<'_>,
+        fields: &[&[u8]],
+    ) -> Result<Vec<Option<Vec<u8>>>> {
+        let entry = self.entry(key).await?;
+        let registers = entry.registers()?;
+        let value_of = |field: &&[u8]| {
+            let (name, content) = registers.get_key_value(&field_register(field))?;
+            Some(read_field(name, content)?.1)
+        };
+        let values: Vec<Option<&[u8]>> = fields.iter().map(value_of).collect();
+        // A command that repeats a field must not multiply a large value.
+        if values.iter().flatten().map(|it| it.len()).sum::<usize>() > EDIT_BYTES_MAX {
+            let why = "the reply would be too large; name each field once";
+            return Err(KeyspaceError::TooLarge(why.to_owned()));
+        }
+        Ok(values.into_iter().map(|value| value.map(<[u8]>::to_vec)).collect())
+    }
+
+    /// Writes fields, and returns how many are new.
+    pub async fn hash_set(&self, key: Key<'_>, pairs: &[(&[u8], &[u8])]) -> Result<usize> {
+        let last: BTreeMap<&[u8], &[u8]> = pairs.iter().copied().collect();
+        let edits: Vec<Edit> =
+            last.iter().map(|(field, value)| write_field(field, value)).collect();
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            let registers = entry.registers()?;
+            let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
+            self.check_growth(&entry, &registers, &edits)?;
+            if entry.is_write_blocked
+                || self.write_fields(key, entry, &edits).await? == Attempt::Written
+            {
+                return Ok(new);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Fails if these writes of fields would make a hash grow beyond a limit.
+    pub(crate) fn check_growth(
+        &self,
+        entry: &Entry,
+        registers: &Registers<'_>,
+        writes: &[Edit],
+    ) -> Result<()> {
+        let mut new_fields = 0;
+        let mut added_bytes = 0;
+        let mut freed_bytes = 0;
+        for write in writes {
+            let Edit::SetRegister(name, content) = write else { continue };
+            added_bytes += content.bytes().len();
+            if let Some(held) = registers.get(name) {
+                freed_bytes += held.len();
+            } else {
+                new_fields += 1;
+                added_bytes += REGISTER_BYTES + name.as_str().len();
+            }
+        }
+        let fields = registers.iter().filter(|(name, it)| read_field(name, it).is_some());
+        if new_fields > 0 && fields.count() + new_fields > FIELDS_MAX {
+            return Err(KeyspaceError::TooLarge(format!(
+                "the hash has too many fields: the limit is {FIELDS_MAX}; use fewer names"
+            )));
+        }
+        if added_bytes <= freed_bytes {
+            return Ok(());
+        }
+        let held = entry.bytes().saturating_sub(replaced_bytes(entry, registers));
+        self.check_bytes(held + added_bytes - freed_bytes)
+    }
+
+    /// Writes fields to the newest record, and forgets what was added to them.
+    async fn write_fields(
+        &self,
+        key: Key<'_>,
+        mut entry: Entry,
+        writes: &[Edit],
+    ) -> Result<Attempt> {
+        for (index, writes) in writes.chunks(FIELDS_AT_ONCE).enumerate() {
+            if index > 0 {
+                entry = Box::pin(self.entry_to_write(key)).await?;
+                entry.expect(Kind::Hash)?;
+            }
+            for older in entry.live.iter().skip(1) {
+                Box::pin(self.replace_counts(older, writes)).await?;
+            }
+            let record = entry.live.first();
+            let counters = Counters::of(record.or_else(|| entry.reusable(Kind::Hash)));
+            let mut edits = Vec::from_iter(writes.iter().flat_map(|it| counters.clear(it.name())));
+            edits.extend_from_slice(writes);
+            if self.add((key, Kind::Hash), &entry, record, edits).await? == Attempt::Conflict {
+                return Ok(Attempt::Conflict);
+            }
+        }
+        Ok(Attempt::Written)
+    }
+
+    /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
+    /// the write could expire early, and uncover the value that it has replaced.
+    pub(crate) async fn share_expiry(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        let expiry = entry.expiry();
+        if entry.kind() != Some(Kind::Hash) || self.expires_with_other_script(key, entry) {
+            return Ok(());
+        }
+        for record in &entry.live {
+            if record.expiry() != expiry
+                && let Some(edit) = record.write_expiry(expiry, entry.now)
+            {
+                Box::pin(self.edit(record, vec![edit])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the fields that have counters in an older record to that record too. The same commit
+    /// clears these counters, so no read adds them to the new value.
+    async fn replace_counts(&self, older: &Record, writes: &[Edit]) -> Result<()> {
+        let counters = Counters::of([older]);
+        let mut edits = Vec::new();
+        for write in writes {
+            let clearing = counters.clear(write.name());
+            if !clearing.is_empty() {
+                edits.extend(clearing);
+                edits.push(write.clone());
+            }
+        }
+        if edits.is_empty() {
+            return Ok(());
+        }
+        self.edit(older, edits).await?;
+        // A deferred edit could get a later timestamp than the next write to the newest record.
+        self.confirm_edits().await
+    }
+
+    /// Removes fields, and returns how many existed.
+    pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let mut left = entry.registers()?;
+            let names = fields.iter().map(|field| field_register(field));
+            let removed: Vec<AttributeName> =
+                names.filter(|it| left.remove(it).is_some()).collect();
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
+            if has_field && !removed.is_empty() {
+                self.share_expiry(key, &entry).await?;
+            }
+            self.remove_fields(&entry, &removed).await?;
+            if entry.exists() && !has_field {
+                self.expect_expiry(key, NEVER);
+                self.announce("del", key);
+            }
+            return Ok(removed.len());
+        }
+    }
+
+    /// Removes these registers and their counters from every record. The oldest record comes first,
+    /// so that no read finds a value that a newer record has replaced.
+    pub(crate) async fn remove_fields(&self, entry: &Entry, names: &[AttributeName]) -> Result<()> {
+        for record in entry.live.iter().rev().chain(&entry.empty) {
+            let counters = Counters::of([record]);
+            for names in names.chunks(FIELDS_AT_ONCE) {
+                let mut edits = Vec::new();
+                for name in names {
+                    edits.extend(counters.clear(name));
+                    if record.holds(name) {
+                        edits.push(Edit::Remove(name.clone()));
+                    }
+                }
+                if !edits.is_empty() {
+                    self.edit(record, edits).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The size of the values that later writes to other records have replaced. No client can see them.
+fn replaced_bytes(entry: &Entry, registers: &Registers<'_>) -> usize {
+    if entry.live.len() < 2 {
+        return 0;
+    }
+    let stored = entry.live.iter().flat_map(|record| record.data.registers());
+    let stored_bytes: usize = stored.map(|(_, content)| content.len()).sum();
+    stored_bytes.saturating_sub(registers.values().map(|content| content.len()).sum())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,268 @@
+//! Commands for keys of any kind: expiry, deletion and renaming.
+
+use session::{Edit, Time, VersionVector};
+
+use crate::atomicity::claims::WithoutTurn;
+use crate::commands::members as elements;
+use crate::layout::record::{self, NEVER, Record, Role, VALUE};
+use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
+use crate::meaning::entry::Entry;
+use crate::records::access::{DELETED, DISCARDED, RENAMED, RecordId};
+use crate::records::writing::{Attempt, Creation, NewRecord, Restarts};
+use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, Ttl};
+
+/// Whether a deleted key has the marker that blocks writes to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marker {
+    Stored,
+    /// The name is not final.
+    NotNeeded,
+    NoRoom,
+}
+
+impl<H: Host> Keyspace<H> {
+    /// What a key holds; `None` if it does not exist.
+    pub async fn kind(&self, key: Key<'_>) -> Result<Option<Kind>> {
+        Ok(self.entry(key).await?.kind())
+    }
+
+    /// When a key expires.
+    pub async fn ttl(&self, key: Key<'_>) -> Result<Ttl> {
+        let entry = self.entry(key).await?;
+        Ok(match entry.leading() {
+            None => Ttl::Absent,
+            Some(_) if self.expiry_of(key, &entry) == NEVER => Ttl::Never,
+            Some(record) => {
+                // The sweep prolongs a record that would end earlier.
+                let end = record.expiry();
+                let at_ms = end.0.saturating_add_signed(self.host().wall_jump_ms());
+                Ttl::Expires { in_ms: end.since(entry.now), at_ms }
+            }
+        })
+    }
+
+    /// Deletes a key; false if it does not exist.
+    pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            if entry.exists() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            self.remove(key, &entry).await?;
+            return Ok(entry.exists());
+        }
+    }
+
+    /// Changes the expiry of a key; false if it does not exist, a condition does not hold, or it is
+    /// to lose an expiry that it does not have.
+    pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let before = self.expiry_of(key, &entry);
+            let after = expiry.resolve(before, entry.now, self.host());
+            let is_refused = (only.nx && before != NEVER)
+                || ((only.xx || after == NEVER) && before == NEVER)
+                || (only.gt && after <= before)
+                || (only.lt && after >= before);
+            if !entry.exists() || is_refused {
+                return Ok(false);
+            }
+            let excludes_rivals =
+                only.nx || only.gt || only.lt || after == NEVER || after <= entry.now;
+            let is_provisional = before == NEVER;
+            if is_provisional
+                && !excludes_rivals
+                && entry.live.iter().all(|it| it.expiry() == after && !it.has_provisional_expiry())
+            {
+                // An earlier write of this transaction has stored the expiry.
+                self.forget_provisional(key)?;
+                return Ok(true);
+            }
+            if excludes_rivals && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
+                return Ok(true);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Moves a value and its expiry to another name; false if the condition for that name does not
+    /// hold.
+    // Rule login-rotates-id (D2).
+    pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
+        let target = Key { name: target, ..key };
+        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut restarts = Restarts::new();
+        loop {
+            let source = self.entry_to_change(key).await?;
+            let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
+            if target.name == key.name {
+                return Ok(condition != Condition::IfAbsent);
+            }
+            if claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            let replaced = self.entry_to_write(target).await?;
+            if !condition.holds(&replaced) {
+                return Ok(false);
+            }
+            let role = Role::Data(kind);
+            let mut expiry = self.expiry_to_keep(key, &source);
+            // A key without an expiry must not get a provisional one by its new name.
+            if expiry != NEVER {
+                expiry = self.expiry_to_store(target, &replaced, self.expiry_of(key, &source));
+            }
+            let parts = copy(&source, kind)?.into_iter();
+            let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
+            let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
+            let created = match condition {
+                Condition::IfAbsent if !replaced.is_write_blocked => {
+                    self.create_sole(new, &replaced).await?
+                }
+                Condition::Always | Condition::IfAbsent | Condition::IfPresent => {
+                    self.create_within(&new, COMMIT_TIMEOUT).await?
+                }
+            };
+            let Creation::Done(first, version) = created else { return Ok(false) };
+            let mut created = vec![(first, version)];
+            for part in parts {
+                match Box::pin(self.create_within(&part, COMMIT_TIMEOUT)).await {
+                    Ok(Creation::Done(further, version)) => created.push((further, version)),
+                    Ok(Creation::AlreadyExists) => {}
+                    Err(error) => return Box::pin(self.end_copy(created)).await.and(Err(error)),
+                }
+            }
+            let newest = &source.live[0];
+            if self.end(newest.id, newest.data.version.clone(), RENAMED).await? == Attempt::Written
+            {
+                self.expect_expiry(key, NEVER);
+                self.block_writes(key, &source).await?;
+                self.end_all(&source.live[1..], DISCARDED).await?;
+                self.end_all(&replaced.live, DISCARDED).await?;
+                return Ok(true);
+            }
+            // The copy must not outlive a logout.
+            self.end_copy(created).await?;
+            restarts.pause().await?;
+        }
+    }
+
+    async fn end_copy(&self, records: Vec<(RecordId, VersionVector)>) -> Result<()> {
+        for (id, version) in records {
+            self.end(id, version, DISCARDED).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives all records of a key an expiry, or deletes the key if that has passed.
+    pub(crate) async fn write_expiry(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        expiry: Expiry,
+    ) -> Result<Attempt> {
+        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
+        if expiry <= entry.now {
+            self.remove(key, entry).await?;
+            return Ok(Attempt::Written);
+        }
+        let stored = self.expiry_to_store(key, entry, expiry);
+        let attempt = self.write_expiry_time(entry, stored).await?;
+        // An empty record keeps its provisional expiry until the end of the script.
+        let is_replaced =
+            expiry != NEVER && !entry.empty.iter().any(Record::has_provisional_expiry);
+        if attempt == Attempt::Written && is_replaced {
+            self.forget_provisional(key)?;
+        }
+        Ok(attempt)
+    }
+
+    /// Stores this expiry in all records of a key.
+    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
+        for record in &entry.live {
+            if let Some(edit) = record.write_expiry(expiry, entry.now)
+                && self.edit(record, vec![edit]).await? == Attempt::Conflict
+            {
+                return Ok(Attempt::Conflict);
+            }
+        }
+        Ok(Attempt::Written)
+    }
+
+    /// Ends the records of a key, and announces its deletion.
+    pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        self.expect_expiry(key, NEVER);
+        // A write that finds the records gone must find the marker.
+        let marker = self.block_writes(key, entry).await?;
+        self.end_all(&entry.live, DELETED).await?;
+        if marker == Marker::NoRoom {
+            self.block_writes(key, entry).await?;
+        }
+        if self.host().may_restore_sessions() {
+            self.end_unrestored(key, entry.now).await?;
+        }
+        if entry.exists() {
+            self.announce("del", key);
+        }
+        // Beyond a partition, a predecessor may have another successor. The sweep ends that.
+        for record in &entry.live {
+            if let Some(predecessor) = record::predecessor(&record.data) {
+                self.end(predecessor, record.data.version.clone(), DELETED).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the marker of a final name.
+    async fn block_writes(&self, key: Key<'_>, entry: &Entry) -> Result<Marker> {
+        if entry.is_write_blocked {
+            return Ok(Marker::Stored);
+        }
+        if !(self.inner.is_final)(key.name) {
+            return Ok(Marker::NotNeeded);
+        }
+        let expiry = entry.now.plus(FINAL_MS);
+        match self.create(NewRecord { key, role: Role::Marker, expiry, content: Vec::new() }).await
+        {
+            // A logout works even if memory is full. No key can have a name that is too long.
+            Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(Marker::NoRoom),
+            Err(error) => Err(error),
+            Ok(()) => Ok(Marker::Stored),
+        }
+    }
+}
+
+impl Condition {
+    pub(crate) const fn holds(self, entry: &Entry) -> bool {
+        match self {
+            Self::Always => true,
+            Self::IfAbsent => !entry.exists(),
+            Self::IfPresent => entry.exists(),
+        }
+    }
+}
+
+/// The edits that put the value of a key into new records: one list for each.
+pub(crate) fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
+    Ok(match kind {
+        Kind::String => {
+            vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
+        }
+        Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
+        Kind::Hash => {
+            let registers = entry.registers()?;
+            let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
+            let edits: Vec<Edit> = fields.map(|it| record::write_field(it.0, it.1)).collect();
+            // A copy has no counters, so four times as many fields fit into one commit.
+            edits.chunks(4 * FIELDS_AT_ONCE).map(<[Edit]>::to_vec).collect()
+        }
+    })
+}

@@ -1,0 +1,85 @@
+//! What the port needs while its keys move from or to a Redis.
+
+use std::collections::BTreeSet;
+
+use session::Slot;
+use tokio::task::coop::consume_budget;
+
+use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
+use crate::records::access::DISCARDED;
+use crate::records::reading::Needs;
+use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
+
+impl<H: Host> Keyspace<H> {
+    /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for
+    /// processes outside of it.
+    pub async fn peek(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+        Ok(entry.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// The databases that may have keys. One pass here saves a scan of each empty one, unless other
+    /// nodes must be asked.
+    pub async fn used_databases(&self) -> BTreeSet<u8> {
+        let mut used = BTreeSet::new();
+        for slot in 0..Slot::COUNT {
+            let is_complete = self.read_local_slot(slot, |local| {
+                let records = local.iter().filter_map(|(_, it)| Key::of(it));
+                used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
+                !local.may_lack() && local.are_current(self.now())
+            });
+            if is_complete != Some(true) {
+                return (0..DATABASES).collect();
+            }
+            consume_budget().await;
+        }
+        used
+    }
+
+    /// True if this node has a record of a client's key. It asks no other node.
+    pub async fn holds_keys(&self) -> bool {
+        for slot in 0..Slot::COUNT {
+            let is_held = self.read_local_slot(slot, |local| {
+                let mut records = local.iter().filter_map(|(_, it)| Key::of(it));
+                records.any(|key| key.database < DATABASES)
+            });
+            if is_held == Some(true) {
+                return true;
+            }
+            consume_budget().await;
+        }
+        false
+    }
+
+    /// False if a key with so many fields or members, and bytes in them, exceeds a limit. Close to a
+    /// limit, only a write can tell.
+    #[must_use]
+    pub fn may_hold(&self, key: Key<'_>, kind: Kind, elements: usize, bytes: usize) -> bool {
+        let fits = match kind {
+            Kind::String | Kind::Hash => elements <= FIELDS_MAX && self.check_bytes(bytes).is_ok(),
+            Kind::Set | Kind::SortedSet => bytes <= SET_BYTES_MAX,
+        };
+        fits && key.name.len() <= NAME_BYTES_MAX
+    }
+
+    /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.
+    pub async fn discard(&self, key: Key<'_>) -> Result<()> {
+        let entry = self.entry_with(key, Needs::AllRecords).await?;
+        self.end_all(&entry.live, DISCARDED).await
+    }
+
+    /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
+    pub async fn block_writes_if_final(&self, key: Key<'_>) -> Result<()> {
+        if !(self.inner.is_final)(key.name) {
+            return Ok(());
+        }
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+        self.remove(key, &entry).await
+    }
+
+    /// True if the name is final and was deleted.
+    pub async fn is_write_blocked(&self, key: Key<'_>) -> Result<bool> {
+        Ok((self.inner.is_final)(key.name)
+            && self.look_up(key, Needs::AnyRecord).await?.entry.is_write_blocked)
+    }
+}

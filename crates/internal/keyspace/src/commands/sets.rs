@@ -1,0 +1,86 @@
+//! Commands for sets. A removal takes only the additions that it has seen (rule A3).
+
+use std::collections::BTreeSet;
+
+use crate::layout::record;
+use crate::meaning::entry::Entry;
+use crate::records::reading::Needs;
+use crate::records::writing::{Attempt, Restarts};
+use crate::{Host, Key, Keyspace, Kind, Result};
+
+impl<H: Host> Keyspace<H> {
+    /// All members. Stores end the sessions of a user by them, so this fails rather than miss one.
+    pub async fn members(&self, key: Key<'_>) -> Result<Vec<Vec<u8>>> {
+        let entry = self.entry_with(key, Needs::AllRecords).await?;
+        Ok(entry.members()?.into_iter().map(<[u8]>::to_vec).collect())
+    }
+
+    /// True if the set has this member.
+    pub async fn is_member(&self, key: Key<'_>, member: &[u8]) -> Result<bool> {
+        let named = BTreeSet::from([member]);
+        let entry = match self.part_with_members(key, &named) {
+            Some(part) => part,
+            None => self.entry_with(key, Needs::AllRecords).await?,
+        };
+        Ok(count_held(&entry, &named)? > 0)
+    }
+
+    /// Adds members, and returns how many are new.
+    pub async fn add_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
+        let added: BTreeSet<&[u8]> = members.iter().copied().collect();
+        let mut claim = self.claim_members(key);
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = match self.part_with_members(key, &added) {
+                Some(part) => part,
+                None => self.entry_to_write(key).await?,
+            };
+            let new = added.len() - count_held(&entry, &added)?;
+            if new > 0 && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            // A member that only an old record has is added again, so that it stays.
+            let mut missing = added.clone();
+            for fresh in entry.live.iter().filter(|it| it.is_fresh(entry.now)) {
+                for held in record::elements(&fresh.data) {
+                    missing.remove(held);
+                }
+            }
+            let missing = Vec::from_iter(missing);
+            self.check_room(&entry, &missing)?;
+            if entry.is_write_blocked
+                || self.insert_elements((key, Kind::Set), &entry, &missing).await?
+                    == Attempt::Written
+            {
+                return Ok(new);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Removes members, and returns how many existed.
+    pub async fn remove_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
+        let removed: BTreeSet<&[u8]> = members.iter().copied().collect();
+        let mut claim = self.claim_members(key);
+        loop {
+            let entry = match self.part_with_members(key, &removed) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let count = count_held(&entry, &removed)?;
+            if count > 0 && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            self.remove_elements(key, &entry, |member| removed.contains(member)).await?;
+            return Ok(count);
+        }
+    }
+}
+
+/// How many of these members a set has.
+fn count_held(entry: &Entry, members: &BTreeSet<&[u8]>) -> Result<usize> {
+    entry.expect(Kind::Set)?;
+    Ok(entry.elements().filter(|it| members.contains(it)).collect::<BTreeSet<_>>().len())
+}

@@ -1,0 +1,261 @@
+//! Commands for sorted sets. An element is a score and a member.
+//!
+//! A new score replaces the elements of its member that it has seen. Concurrent ones leave several,
+//! and the highest counts: stores use the time at which a session expires.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeBounds};
+
+use protocol::limits::EDITS_MAX;
+use session::Edit;
+
+use crate::atomicity::claims::WithoutTurn;
+use crate::layout::record::{self, MEMBERS};
+use crate::meaning::entry::Entry;
+use crate::records::reading::Needs;
+use crate::records::writing::{Attempt, Restarts};
+use crate::{Condition, Host, Key, Keyspace, Kind, Result};
+
+/// A range of scores.
+pub(crate) type Scores = (Bound<f64>, Bound<f64>);
+
+/// When a member gets a score.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScoreIf {
+    /// Whether the member must exist.
+    pub member: Condition,
+    /// How the new score must compare with the one before, if there is one.
+    pub order: Option<std::cmp::Ordering>,
+}
+
+impl ScoreIf {
+    /// No condition.
+    pub const ALWAYS: Self = Self { member: Condition::Always, order: None };
+
+    fn holds(self, before: Option<f64>, score: f64) -> bool {
+        let Some(before) = before else { return self.member != Condition::IfPresent };
+        self.member != Condition::IfAbsent
+            && score.partial_cmp(&before).is_some_and(|order| {
+                order.is_ne() && self.order.is_none_or(|wanted| wanted == order)
+            })
+    }
+}
+
+/// Result of [`Keyspace::set_scores`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScoreCounts {
+    /// New members.
+    pub added: usize,
+    /// Members that got another score.
+    pub changed: usize,
+}
+
+impl<H: Host> Keyspace<H> {
+    /// All members with their scores, ordered by score and then by member.
+    pub async fn scores(&self, key: Key<'_>) -> Result<Vec<(Vec<u8>, f64)>> {
+        self.scores_within(key, ..).await
+    }
+
+    /// The same for the members whose score is in this range.
+    pub async fn scores_within(
+        &self,
+        key: Key<'_>,
+        range: impl RangeBounds<f64>,
+    ) -> Result<Vec<(Vec<u8>, f64)>> {
+        let range = (range.start_bound().cloned(), range.end_bound().cloned());
+        let entry = match self.part_with_scores(key, range) {
+            Some(part) => part,
+            None => self.entry_with(key, Needs::AllRecords).await?,
+        };
+        let scores = scores_in_range(&entry, range)?.into_iter();
+        let mut scores: Vec<_> = scores.map(|(member, score)| (member.to_vec(), score)).collect();
+        scores.sort_by(|a, b| a.1.total_cmp(&b.1));
+        Ok(scores)
+    }
+
+    /// The score of a member.
+    pub async fn score(&self, key: Key<'_>, member: &[u8]) -> Result<Option<f64>> {
+        let entry = match self.part_with_members(key, &BTreeSet::from([member])) {
+            Some(part) => part,
+            None => self.entry_with(key, Needs::AllRecords).await?,
+        };
+        Ok(scores_of(&entry, |it| it == member)?.into_values().next())
+    }
+
+    /// Gives members scores, in this order. No score may be NaN.
+    pub async fn set_scores(
+        &self,
+        key: Key<'_>,
+        scores: &[(&[u8], f64)],
+        only: ScoreIf,
+    ) -> Result<ScoreCounts> {
+        let named: BTreeSet<&[u8]> = scores.iter().map(|(member, _)| *member).collect();
+        // Stores add each session to one sorted set, and must not wait for each other there.
+        let excludes_rivals = only.member == Condition::IfAbsent || only.order.is_some();
+        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = match self.part_with_members(key, &named) {
+                Some(part) => part,
+                None if only.member == Condition::IfPresent => self.entry_to_change(key).await?,
+                None => self.entry_to_write(key).await?,
+            };
+            let held = scores_of(&entry, |member| named.contains(member))?;
+            let mut counts = ScoreCounts::default();
+            let mut written = BTreeMap::new();
+            for &(member, score) in scores {
+                let before = written.get(member).or_else(|| held.get(member)).copied();
+                if only.holds(before, score) {
+                    written.insert(member, score);
+                    counts.added += usize::from(before.is_none());
+                    counts.changed += usize::from(before.is_some());
+                }
+            }
+            if excludes_rivals && !written.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            if entry.is_write_blocked
+                || self.write_scores(key, &entry, written).await? == Attempt::Written
+            {
+                return Ok(counts);
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Removes members, and returns how many existed.
+    pub async fn remove_scores(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
+        let named: BTreeSet<&[u8]> = members.iter().copied().collect();
+        let mut claim = self.claim_members(key);
+        loop {
+            let entry = match self.part_with_members(key, &named) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let removed = scores_of(&entry, |member| named.contains(member))?;
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            return self.remove_scored(key, &entry, &removed).await;
+        }
+    }
+
+    /// Removes the members for whose score `is_removed` is true, and returns their number. It reads
+    /// the whole key.
+    pub async fn remove_by_score(
+        &self,
+        key: Key<'_>,
+        is_removed: impl Fn(f64) -> bool,
+    ) -> Result<usize> {
+        let entry = self.entry_to_change(key).await?;
+        let mut removed = scores_of(&entry, |_| true)?;
+        removed.retain(|_, score| is_removed(*score));
+        self.remove_scored(key, &entry, &removed).await
+    }
+
+    /// Removes the members whose score is in this range, and returns their number.
+    pub async fn remove_scores_within(
+        &self,
+        key: Key<'_>,
+        range: impl RangeBounds<f64>,
+    ) -> Result<usize> {
+        let range = (range.start_bound().cloned(), range.end_bound().cloned());
+        let mut claim = self.claim_members(key);
+        loop {
+            let entry = match self.part_with_scores(key, range) {
+                Some(part) => part,
+                None => self.entry_to_change(key).await?,
+            };
+            let removed = scores_in_range(&entry, range)?;
+            if !removed.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            return self.remove_scored(key, &entry, &removed).await;
+        }
+    }
+
+    async fn remove_scored(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        removed: &BTreeMap<&[u8], f64>,
+    ) -> Result<usize> {
+        self.remove_elements(key, entry, |element| removed.contains_key(split(element).0)).await?;
+        Ok(removed.len())
+    }
+
+    /// A member stays in its record, so that no read misses it.
+    async fn write_scores(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        scores: BTreeMap<&[u8], f64>,
+    ) -> Result<Attempt> {
+        let mut unplaced = scores.clone();
+        let mut changes = Vec::new();
+        for record in &entry.live {
+            let mut edits = Vec::new();
+            for held in record::elements(&record.data) {
+                let (member, _) = split(held);
+                if scores.contains_key(member) {
+                    edits.push((held, unplaced.remove(member).map(|it| join(member, it))));
+                }
+            }
+            changes.push((record, edits));
+        }
+        let new: Vec<Vec<u8>> = unplaced.iter().map(|(member, it)| join(member, *it)).collect();
+        let new: Vec<&[u8]> = new.iter().map(Vec::as_slice).collect();
+        self.check_room(entry, &new)?;
+        for (record, replacements) in changes {
+            for part in replacements.chunks(EDITS_MAX / 2) {
+                // Removals come first: one of them may name an element that is inserted again.
+                let removals = part.iter().map(|it| Edit::RemoveElement(MEMBERS, it.0.into()));
+                let inserted = part.iter().filter_map(|it| it.1.as_deref());
+                let insertions = inserted.map(|element| Edit::Insert(MEMBERS, element.into()));
+                let edits = removals.chain(insertions).collect();
+                if self.edit(record, edits).await? == Attempt::Conflict {
+                    return Ok(Attempt::Conflict);
+                }
+            }
+        }
+        self.insert_elements((key, Kind::SortedSet), entry, &new).await
+    }
+}
+
+/// The scores of the members for which `is_wanted` is true.
+fn scores_of(entry: &Entry, is_wanted: impl Fn(&[u8]) -> bool) -> Result<BTreeMap<&[u8], f64>> {
+    entry.expect(Kind::SortedSet)?;
+    let mut scores = BTreeMap::new();
+    for (member, score) in entry.elements().map(split).filter(|(member, _)| is_wanted(member)) {
+        let highest = scores.entry(member).or_insert(score);
+        *highest = score.max(*highest);
+    }
+    Ok(scores)
+}
+
+/// The members whose score is in this range, with their scores.
+fn scores_in_range(entry: &Entry, range: Scores) -> Result<BTreeMap<&[u8], f64>> {
+    entry.expect(Kind::SortedSet)?;
+    let within = entry.elements().map(split).filter(|(_, score)| range.contains(score));
+    let mut scores: BTreeMap<&[u8], f64> = within.collect();
+    for (member, score) in entry.elements().map(split) {
+        if let Some(highest) = scores.get_mut(member) {
+            *highest = score.max(*highest);
+        }
+    }
+    scores.retain(|_, score| range.contains(score));
+    Ok(scores)
+}
+
+fn join(member: &[u8], score: f64) -> Vec<u8> {
+    // The addition turns -0 into 0, which sort as equals.
+    [member, &(score + 0.0).to_be_bytes()].concat()
+}
+
+pub(crate) fn split(element: &[u8]) -> (&[u8], f64) {
+    let parts = element.split_last_chunk();
+    parts.map_or((element, 0.0), |(member, score)| (member, f64::from_be_bytes(*score)))
+}

@@ -1,0 +1,311 @@
+//! Commands for strings.
+
+use std::time::Duration;
+
+use protocol::{Commit, is_past_provisional_expiry};
+use session::{Edit, Time};
+
+use crate::atomicity::claims::WithoutTurn;
+use crate::layout::counters::{self, Counters};
+use crate::layout::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
+use crate::meaning::entry::Entry;
+use crate::records::access::{DISCARDED, KeyHash, LocalRecords, RecordData, RecordId};
+use crate::records::writing::{Attempt, Creation, NewRecord, Restarts, editing};
+use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
+
+const STRING: Role = Role::Data(Kind::String);
+
+/// What the records on this node tell about a string. Unlike an [`Entry`], this allocates nothing.
+enum LocalString<'a> {
+    /// The key certainly has no record.
+    Absent,
+    /// The only record of the key: a string without additions, which may have expired.
+    OnlyRecord(RecordId, &'a RecordData),
+    /// Only the whole entry can tell.
+    Unknown,
+}
+
+impl<'a> LocalString<'a> {
+    fn of<H: Host>(key: Key<'_>, local: &'a LocalRecords<'_, H>) -> Self {
+        let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
+        match (records.next(), records.next()) {
+            (Some((id, data)), None)
+                if record::identity(data) == Some((STRING, key.name))
+                    && !counters::is_in_string(data) =>
+            {
+                Self::OnlyRecord(id, data)
+            }
+            (None, _) if !local.may_lack() && !local.may_have_missed(Duration::ZERO) => {
+                Self::Absent
+            }
+            (Some(_) | None, _) => Self::Unknown,
+        }
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
+    /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
+    pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
+        let now = self.now();
+        self.read_current_key(&KeyHash::of(key), now, |local| match LocalString::of(key, local) {
+            LocalString::Absent => Some(reply(None)),
+            // Rule confirm-provisional (Q7).
+            LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
+            LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
+                let is_certain = !local.may_lack() && !local.may_have_missed(Duration::ZERO);
+                is_certain.then(|| reply(None))
+            }
+            LocalString::OnlyRecord(_, data) if self.must_note_read(data) => None,
+            LocalString::OnlyRecord(_, data) => Some(reply(Some(record::string(data)))),
+            LocalString::Unknown => None,
+        })
+    }
+
+    /// The string of a key.
+    pub async fn get(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        Ok(self.entry(key).await?.string()?.map(<[u8]>::to_vec))
+    }
+
+    /// Replaces whatever a key holds by a string; false if the condition does not hold.
+    pub async fn set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        if condition != Condition::IfAbsent
+            && self.scope.provisional.is_none()
+            && self.check_bytes(value.len()).is_ok()
+            && let Some(commit) = self.overwriting(key, value, expiry)
+            && self.commit_edits(commit).await? == Attempt::Written
+        {
+            return Ok(true);
+        }
+        Box::pin(self.set_by_entry(key, value, expiry, condition)).await
+    }
+
+    /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
+    /// [`replace`](Self::replace) would make.
+    fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
+        let now = self.now();
+        let record = self.read_current_key(&KeyHash::of(key), now, |local| {
+            let LocalString::OnlyRecord(id, data) = LocalString::of(key, local) else {
+                return None;
+            };
+            Some(Record { id, data: data.clone(), role: STRING, snapshot: None })
+        })?;
+        let expiry = expiry.resolve(record.expiry(), now, self.host());
+        let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
+        let is_usual = lives_on && !record.has_provisional_expiry();
+        is_usual.then(|| editing(&record, string_edits(&record, value, expiry, now)))
+    }
+
+    async fn set_by_entry(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<bool> {
+        // Before the read, which may fail too.
+        if condition != Condition::IfPresent && expiry != Expiry::Keep {
+            self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
+        }
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = match condition {
+                Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await?,
+                Condition::IfPresent => self.entry_to_change(key).await?,
+            };
+            if !condition.holds(&entry) {
+                return Ok(false);
+            }
+            match self.replace(key, &entry, value, expiry, condition).await? {
+                Attempt::Written => return Ok(true),
+                Attempt::Conflict if condition == Condition::IfAbsent => return Ok(false),
+                Attempt::Conflict => restarts.pause().await?,
+            }
+        }
+    }
+
+    /// Like [`set`](Self::set), but returns the string before, and fails for another kind.
+    pub async fn get_and_set(
+        &self,
+        key: Key<'_>,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<SetOutcome> {
+        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let previous = entry.string()?.map(<[u8]>::to_vec);
+            let is_written = condition.holds(&entry);
+            // The creation of a key that must be absent is exclusive by itself.
+            if is_written && condition != Condition::IfAbsent && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            if !is_written
+                || self.replace(key, &entry, value, expiry, condition).await? == Attempt::Written
+            {
+                return Ok(SetOutcome { is_written, previous });
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and changes its expiry.
+    pub async fn get_and_expire(&self, key: Key<'_>, expiry: Expiry) -> Result<Option<Vec<u8>>> {
+        let now = self.now();
+        if expiry.resolve(NEVER, now, self.host()) <= now {
+            return Box::pin(self.get_and_delete(key)).await;
+        }
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let Some(value) = entry.string()? else { return Ok(None) };
+            if expiry == Expiry::Keep
+                || self.write_expiry(key, &entry, expiry).await? == Attempt::Written
+            {
+                return Ok(Some(value.to_vec()));
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
+    /// with [`KeyspaceError::Unavailable`]: a one-time code must not reach two clients.
+    pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
+        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut lacks_turn = false;
+        loop {
+            let entry = self.entry_to_change(key).await?;
+            let value = entry.string()?.map(<[u8]>::to_vec);
+            if value.is_some() && claim.is_pending() {
+                lacks_turn = claim.wait().await.is_err();
+                continue;
+            }
+            self.remove(key, &entry).await?;
+            if lacks_turn && value.is_some() {
+                return Err(KeyspaceError::Unavailable);
+            }
+            return Ok(value);
+        }
+    }
+
+    /// Deletes a key if it holds this string.
+    pub async fn delete_if_equal(&self, key: Key<'_>, value: &[u8]) -> Result<bool> {
+        let entry = self.entry_to_change(key).await?;
+        let is_equal = entry.string()? == Some(value);
+        if is_equal {
+            self.remove(key, &entry).await?;
+        }
+        Ok(is_equal)
+    }
+
+    /// Appends to a string and returns its new length.
+    pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
+        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut restarts = Restarts::new();
+        loop {
+            let entry = self.entry_to_write(key).await?;
+            let whole = [entry.string()?.unwrap_or_default(), value].concat();
+            // Spring Session appends nothing, to create a key.
+            if !value.is_empty() && claim.is_pending() {
+                claim.wait().await?;
+                continue;
+            }
+            let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
+            let is_unchanged = value.is_empty() && entry.exists();
+            if is_unchanged
+                || self.replace(key, &entry, &whole, Expiry::Keep, condition).await?
+                    == Attempt::Written
+            {
+                return Ok(whole.len());
+            }
+            restarts.pause().await?;
+        }
+    }
+
+    /// Writes a string in place of `entry`.
+    pub(crate) async fn replace(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        value: &[u8],
+        expiry: Expiry,
+        condition: Condition,
+    ) -> Result<Attempt> {
+        self.check_bytes(value.len())?;
+        let stores_no_expiry = expiry == Expiry::Keep && self.expires_with_other_script(key, entry);
+        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
+        if entry.is_write_blocked {
+            return Ok(Attempt::Written);
+        }
+        if expiry <= entry.now {
+            Box::pin(self.remove(key, entry)).await?;
+            return Ok(Attempt::Written);
+        }
+        let expiry =
+            if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, expiry) };
+        // All writers keep the newest record, so that two of them never end each other's. Only an
+        // edit fails if the key was just deleted (rule D4).
+        let newest = entry.live.first().filter(|it| it.role == STRING);
+        let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
+        match kept {
+            Some(record) => {
+                let mut edits = match stores_no_expiry {
+                    true => vec![Edit::SetRegister(VALUE, value.into())],
+                    false => string_edits(record, value, expiry, entry.now),
+                };
+                edits.extend(Counters::of([record]).clear(&VALUE));
+                if self.edit(record, edits).await? == Attempt::Conflict {
+                    return Ok(Attempt::Conflict);
+                }
+            }
+            None => {
+                let mut content = vec![Edit::SetRegister(VALUE, value.into())];
+                let predecessor = newest.map(|it| it.id.0.as_slice().into());
+                content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
+                let new = NewRecord { key, role: STRING, expiry, content };
+                if condition == Condition::IfAbsent {
+                    return match Box::pin(self.create_sole(new, entry)).await? {
+                        Creation::Done(..) => Ok(Attempt::Written),
+                        Creation::AlreadyExists => Ok(Attempt::Conflict),
+                    };
+                }
+                Box::pin(self.create(new)).await?;
+            }
+        }
+        let replaced = &entry.live[usize::from(kept.is_some())..];
+        if !replaced.is_empty() {
+            // The old value must stay if an owner refuses the new one.
+            self.confirm_edits().await?;
+        }
+        if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.data)) {
+            // The latest string counts anyway, and an end waits long for a node that has crashed.
+            for record in replaced {
+                self.start_ending(record);
+            }
+        } else {
+            self.end_all(replaced, DISCARDED).await?;
+        }
+        Ok(Attempt::Written)
+    }
+}
+
+/// The edits that give a record this string and this expiry.
+fn string_edits(record: &Record, value: &[u8], expiry: Time, now: Time) -> Vec<Edit> {
+    let value = Edit::SetRegister(VALUE, value.into());
+    match record.write_expiry(expiry, now) {
+        Some(expiry) => vec![value, expiry],
+        None => vec![value],
+    }
+}
+
+#[cfg(test)]
+mod tests;

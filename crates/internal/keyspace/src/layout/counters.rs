@@ -1,0 +1,104 @@
+//! How a record stores additions. What was added to a string or a field since its last write is
+//! kept in counters beside the register, so additions on any node all count.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use session::{AttributeKind, AttributeName, AttributeValue, Edit};
+use sha2::{Digest as _, Sha256};
+
+use crate::layout::number::{Number, UNITS};
+use crate::layout::record::{self, Record};
+use crate::records::access::RecordData;
+
+/// The first counter of a string. Every addition writes the first counter.
+const OF_STRING: AttributeName = AttributeName::from_static("n0v");
+
+/// The names of the counters of a register, one for each of the [`UNITS`].
+fn counters_of(register: &AttributeName) -> [AttributeName; UNITS.len()] {
+    std::array::from_fn(|index| {
+        let register = register.as_str();
+        AttributeName::new(format!("n{index}{register}")).unwrap_or_else(|_| {
+            let hash = URL_SAFE_NO_PAD.encode(Sha256::digest(register));
+            AttributeName::new(format!("n{index}#{hash}")).expect("it is short")
+        })
+    })
+}
+
+/// True if something was added to the string in a record.
+pub(crate) fn is_in_string(data: &RecordData) -> bool {
+    data.attributes.get(&OF_STRING).is_some_and(|it| it.content.kind() == AttributeKind::Counter)
+}
+
+/// The edits that add to a register of `record`, or of a new record. `None` if a counter cannot
+/// hold the sum.
+pub(crate) fn add(
+    record: Option<&Record>,
+    register: &AttributeName,
+    amount: Number,
+) -> Option<Vec<Edit>> {
+    let mut edits = Vec::new();
+    for (name, amount) in counters_of(register).into_iter().zip(amount.to_counters()?) {
+        if let Some(AttributeValue::Counter(held)) = record.map(|it| it.data.content(&name)) {
+            held.value().checked_add(amount)?;
+        }
+        if amount != 0 || edits.is_empty() {
+            edits.push(Edit::Add(name, amount));
+        }
+    }
+    Some(edits)
+}
+
+/// The counters of some records, each summed over these records.
+#[derive(Default)]
+pub(crate) struct Counters(BTreeMap<AttributeName, Vec<i64>>);
+
+impl Counters {
+    /// The counters of the records of a key. Those of a predecessor are part of its successor's
+    /// value.
+    pub(crate) fn of_key(records: &[Record]) -> Self {
+        let is_continued = |it: &Record| {
+            records.iter().any(|other| record::predecessor(&other.data) == Some(it.id))
+        };
+        Self::of(records.iter().filter(|it| !is_continued(it)))
+    }
+
+    pub(crate) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let mut counters = Self::default();
+        for record in records {
+            for (name, counter) in record.data.attributes.counters() {
+                counters.0.entry(name).or_default().push(counter.value());
+            }
+        }
+        counters
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The value of a register that was last written as `written`, or never. `None` if that still
+    /// is its value: nothing was added, or a concurrent write has left no number to add to.
+    pub(crate) fn sum(&self, register: &AttributeName, written: Option<&[u8]>) -> Option<Vec<u8>> {
+        let counters = counters_of(register).map(|name| self.0.get(&name));
+        // Every addition writes the first counter.
+        let [Some(_), ..] = counters else { return None };
+        let mut sum = written.map_or_else(|| Some(Number::default()), Number::parse)?;
+        for (counts, unit) in counters.into_iter().zip(UNITS) {
+            for count in counts.into_iter().flatten() {
+                sum = sum.saturating_add(Number::of_counter(*count, unit));
+            }
+        }
+        Some(sum.to_string().into_bytes())
+    }
+
+    /// The edits that forget what was added to a register. They go with each write of it.
+    pub(crate) fn clear(&self, register: &AttributeName) -> Vec<Edit> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let held = counters_of(register).into_iter().filter(|name| self.0.contains_key(name));
+        held.map(Edit::Remove).collect()
+    }
+}

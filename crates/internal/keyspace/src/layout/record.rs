@@ -1,0 +1,287 @@
+//! The attributes of a record.
+//!
+//! ```text
+//! replica.namespace   "resp." and the database, which no application can name
+//! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier;
+//!                     if a script has yet to replace the present one, both with a mark between them
+//! k                   its kind · the name
+//! v                   a string
+//! p                   the id of the record whose content it continues
+//! m                   the members of a set; in a sorted set, each is followed by its score
+//! f<field>            the value of a field
+//! h<hash of a field>  length of the field · field · value, if the field is no valid name
+//! n<digit><register>  counters with what was added to a string or a field
+//! ```
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Time, Timestamp,
+};
+use sha2::{Digest as _, Sha256};
+
+use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
+use crate::records::access::{RecordData, RecordId};
+use crate::records::snapshots::SharedSnapshot;
+use crate::{Key, Kind};
+
+/// The expiry of a key that has none.
+pub(crate) const NEVER: Time = Time(u64::MAX);
+
+pub(crate) const VALUE: AttributeName = AttributeName::from_static("v");
+pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
+pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
+
+const NAMESPACE_PREFIX: &str = "resp.";
+
+/// Earlier releases read only the first and the last eight bytes of an expiry, and so ignore it.
+const PROVISIONAL_MARK: &[u8] = b"?";
+
+/// The purpose of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It holds data.
+    Data(Kind),
+    /// It hides the other records of a final name that was deleted.
+    Marker,
+}
+
+impl Role {
+    const ALL: [Self; 5] = [
+        Self::Data(Kind::String),
+        Self::Data(Kind::Hash),
+        Self::Data(Kind::Set),
+        Self::Data(Kind::SortedSet),
+        Self::Marker,
+    ];
+
+    const fn tag(self) -> u8 {
+        match self {
+            Self::Data(Kind::String) => b'v',
+            Self::Data(Kind::Hash) => b'h',
+            Self::Data(Kind::Set) => b's',
+            Self::Data(Kind::SortedSet) => b'z',
+            Self::Marker => DELETION_MARKER,
+        }
+    }
+}
+
+impl<'a> Key<'a> {
+    /// The edits with which each of its records begins.
+    pub(crate) fn first_edits(self, role: Role, expiry: Time) -> Vec<Edit> {
+        let register = |name, value| Edit::SetRegister(AttributeName::from_static(name), value);
+        let mut edits = vec![
+            register(NAMESPACE, namespace(self.database)),
+            register(RECORD_IDENTITY, [&[role.tag()], self.name].concat().into()),
+        ];
+        if expiry != NEVER {
+            edits.push(register(EXPIRES_AT, expiry.0.to_be_bytes().as_slice().into()));
+        }
+        edits
+    }
+
+    /// The key of a record; `None` for the session of an application.
+    #[must_use]
+    pub fn of(data: &'a RecordData) -> Option<Self> {
+        let namespace = str::from_utf8(data.attributes.register(NAMESPACE)?).ok()?;
+        let database = namespace.strip_prefix(NAMESPACE_PREFIX)?.parse().ok()?;
+        Some(Self { database, name: identity(data)?.1 })
+    }
+}
+
+/// The namespace of the records of a database.
+pub(crate) fn namespace(database: u8) -> EncodedValue {
+    format!("{NAMESPACE_PREFIX}{database}").as_str().into()
+}
+
+pub(crate) fn is_in_namespace(data: &RecordData, namespace: &EncodedValue) -> bool {
+    data.attributes.register(NAMESPACE) == Some(namespace.bytes())
+}
+
+/// The role and the name of a record; `None` for the session of an application.
+pub(crate) fn identity(data: &RecordData) -> Option<(Role, &[u8])> {
+    if !data.header.is_record() {
+        return None;
+    }
+    let (tag, name) = data.attributes.register(RECORD_IDENTITY)?.split_first()?;
+    Some((Role::ALL.into_iter().find(|role| role.tag() == *tag)?, name))
+}
+
+/// The expiry that a record was given.
+pub(crate) fn expiry(data: &RecordData) -> Time {
+    let time = data.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
+    time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
+}
+
+/// Marks the expiry that this edit writes as provisional, if it is this time.
+pub(crate) fn mark_provisional(edit: &mut Edit, time: Time) {
+    let time = time.0.to_be_bytes();
+    if let Edit::SetRegister(name, times) = edit
+        && name.as_str() == EXPIRES_AT
+        && times.bytes().ends_with(&time)
+    {
+        *times = [&times.bytes()[..time.len()], PROVISIONAL_MARK, &time].concat().into();
+    }
+}
+
+/// True if a record lives as long as its key. Those of earlier releases may not.
+pub(crate) const fn is_lasting(data: &RecordData) -> bool {
+    let header = &data.header;
+    header.hard_deadline.since(header.created.hlc.time()) > ABSOLUTE_TIMEOUT_MS_MAX
+}
+
+/// When the life of a record is over, whatever its expiry.
+pub(crate) fn life_end(data: &RecordData, role: Role) -> Time {
+    if is_lasting(data) {
+        return data.header.hard_deadline;
+    }
+    let life_ms = if role == Role::Data(Kind::Set) { SET_LIFE_MS } else { LIFE_MS };
+    data.header.created.hlc.time().plus(life_ms)
+}
+
+/// When a record expires, or its life is over.
+pub(crate) fn end_of(data: &RecordData, role: Role) -> Time {
+    expiry(data).min(life_end(data, role))
+}
+
+/// The string that was written to a record, without later additions.
+pub(crate) fn string(data: &RecordData) -> &[u8] {
+    data.attributes.register(VALUE.as_str()).unwrap_or_default()
+}
+
+/// The record that was too old for the content of this one.
+pub(crate) fn predecessor(data: &RecordData) -> Option<RecordId> {
+    data.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(session::SessionKey)
+}
+
+/// True for a hash without fields and a set without members.
+pub(crate) fn is_empty(data: &RecordData, role: Role) -> bool {
+    match role {
+        Role::Data(Kind::String) | Role::Marker => false,
+        Role::Data(Kind::Set | Kind::SortedSet) => elements(data).next().is_none(),
+        Role::Data(Kind::Hash) => {
+            // Most hashes have a field as their first attribute, and `present` copies all.
+            !data.attributes.register_names().any(|name| is_field(&name))
+                && !data.present().any(|(name, _)| is_field(&name))
+        }
+    }
+}
+
+/// The elements in a record of a set or sorted set.
+pub(crate) fn elements(data: &RecordData) -> impl Iterator<Item = &[u8]> {
+    data.attributes.elements(MEMBERS.as_str())
+}
+
+/// The register of a field.
+pub(crate) fn field_register(field: &[u8]) -> AttributeName {
+    let plain =
+        str::from_utf8(field).ok().and_then(|text| AttributeName::new(format!("f{text}")).ok());
+    plain.unwrap_or_else(|| {
+        let hash = URL_SAFE_NO_PAD.encode(Sha256::digest(field));
+        AttributeName::new(format!("h{hash}")).expect("it is short")
+    })
+}
+
+/// The edit that writes a field.
+pub(crate) fn write_field(field: &[u8], value: &[u8]) -> Edit {
+    let register = field_register(field);
+    let content = match register.as_str().starts_with('f') {
+        true => value.into(),
+        false => [&(field.len() as u64).to_be_bytes(), field, value].concat().into(),
+    };
+    Edit::SetRegister(register, content)
+}
+
+/// The field and the value in a register; `None` if it holds no field.
+pub(crate) fn read_field<'a>(
+    register: &'a AttributeName,
+    content: &'a [u8],
+) -> Option<(&'a [u8], &'a [u8])> {
+    if let Some(field) = register.as_str().strip_prefix('f') {
+        return Some((field.as_bytes(), content));
+    }
+    let (length, rest) = content.split_first_chunk().filter(|_| is_field(register))?;
+    rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)
+}
+
+fn is_field(register: &AttributeName) -> bool {
+    register.as_str().starts_with(['f', 'h'])
+}
+
+/// A copy of a record.
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    pub(crate) id: RecordId,
+    pub(crate) data: RecordData,
+    pub(crate) role: Role,
+    /// The snapshot from which it was read.
+    pub(crate) snapshot: Option<SharedSnapshot>,
+}
+
+impl Record {
+    /// `None` if the session is no record.
+    pub(crate) fn new(id: RecordId, data: RecordData) -> Option<Self> {
+        let (role, _) = identity(&data)?;
+        Some(Self { id, data, role, snapshot: None })
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        identity(&self.data).map_or(&[], |(_, name)| name)
+    }
+
+    pub(crate) const fn created(&self) -> Time {
+        self.data.header.created.hlc.time()
+    }
+
+    pub(crate) fn last_write(&self) -> Time {
+        self.data.version.newest().time()
+    }
+
+    /// True if it may take a new string or new members.
+    pub(crate) const fn is_fresh(&self, now: Time) -> bool {
+        is_lasting(&self.data) || now.since(self.created()) < FRESH_MS
+    }
+
+    /// The expiry that it was given.
+    pub(crate) fn expiry(&self) -> Time {
+        expiry(&self.data)
+    }
+
+    /// True if the script that has created its key has yet to replace its expiry.
+    pub(crate) fn has_provisional_expiry(&self) -> bool {
+        let times = self.data.attributes.register(EXPIRES_AT).unwrap_or_default();
+        times.len() == 2 * size_of::<Time>() + PROVISIONAL_MARK.len()
+    }
+
+    /// When it expires, or its life is over.
+    pub(crate) fn end(&self) -> Time {
+        end_of(&self.data, self.role)
+    }
+
+    /// True if this register was written, and not removed since.
+    pub(crate) fn holds(&self, register: &AttributeName) -> bool {
+        self.data.content(register).kind() != AttributeKind::Absent
+    }
+
+    /// When this register was last written.
+    pub(crate) fn stamp_of(&self, register: &AttributeName) -> Option<Timestamp> {
+        self.data.attribute(register)?.since
+    }
+
+    /// The edit that gives it this expiry, unless it has none and needs none. The register keeps the
+    /// latest expiry so far: a copy beyond a partition may still have that one, and the tombstone
+    /// must outlast it.
+    // Rule tombstone-until-expiry (T6).
+    pub(crate) fn write_expiry(&self, expiry: Time, now: Time) -> Option<Edit> {
+        let latest = match self.data.attributes.register(EXPIRES_AT).and_then(<[u8]>::first_chunk) {
+            Some(latest) => expiry.max(Time(u64::from_be_bytes(*latest))),
+            None if expiry == NEVER => return None,
+            None if now.since(self.created()) < EXPIRY_FOLLOWS_MS => expiry,
+            None => NEVER,
+        };
+        let times = [latest.0.to_be_bytes(), expiry.0.to_be_bytes()];
+        let times = times[..if latest == expiry { 1 } else { 2 }].as_flattened();
+        Some(Edit::SetRegister(AttributeName::from_static(EXPIRES_AT), times.into()))
+    }
+}

@@ -1,0 +1,249 @@
+//! Finding the records of a name or of a slot, here or at an owner.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use protocol::is_past_provisional_expiry;
+use session::{Slot, Time};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use crate::layout::record::{self, Record};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN, SCAN_SLOTS_MAX};
+use crate::meaning::entry::Entry;
+use crate::records::access::{KeyHash, LocalRecords, RecordData, RecordId, record_ids_of_slot};
+use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
+
+/// Records, and whether a process outside of the cluster may hold more.
+pub(crate) struct FoundRecords {
+    pub(crate) records: Vec<Record>,
+    pub(crate) may_lack: bool,
+    /// When this node has read its own records, or has asked others for them.
+    pub(crate) asked: Time,
+}
+
+/// The state of a key in this cluster.
+pub(crate) struct Lookup {
+    pub(crate) entry: Entry,
+    /// False if a record that the command needs may exist outside of the cluster.
+    pub(crate) is_certain: bool,
+}
+
+/// What a command must find while records may exist outside of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Needs {
+    AnyRecord,
+    /// Each may have further members of a set.
+    AllRecords,
+}
+
+impl FoundRecords {
+    fn among<H: Host>(
+        local: &LocalRecords<'_, H>,
+        now: Time,
+        is_wanted: impl Fn(&RecordData) -> bool,
+    ) -> Self {
+        let mut records = Vec::new();
+        for (id, data) in local.iter() {
+            if is_wanted(data) && !local.continues_deleted(data) {
+                records.extend(Record::new(id, data.clone()));
+            }
+        }
+        Self { records, may_lack: local.may_lack(), asked: now }
+    }
+
+    /// The own records of a key. `None` if only a fetch can tell whether one of them has expired.
+    // Rule confirm-provisional (Q7).
+    fn of_key<H: Host>(local: &LocalRecords<'_, H>, now: Time) -> Option<Self> {
+        let found = Self::among(local, now, |_| true);
+        let is_unsure = found.records.iter().any(|it| is_past_provisional_expiry(&it.data, now));
+        if is_unsure { None } else { Some(found) }
+    }
+
+    /// False if what the command needs may be outside of the cluster.
+    // Rule unknown-is-not-absent (V16).
+    fn is_enough(&self, needs: Needs) -> bool {
+        !self.may_lack || needs == Needs::AnyRecord && !self.records.is_empty()
+    }
+
+    /// A record without an expiry may expire with another record of its key.
+    fn is_missing_or_expired(&self, now: Time) -> bool {
+        let ended = self.records.iter().filter(|record| record.end() <= now).count();
+        ended == self.records.len()
+            || ended > 0 && Entry::new(self.records.clone(), now).has_expired
+    }
+
+    /// The latest time up to `now` at which no record has ended since this node asked for them. Such
+    /// a record may have been prolonged meanwhile, and a write would end it for all nodes.
+    // Rule silent-holder-loses-lease (Q3).
+    fn time_to_judge(&self, now: Time) -> Time {
+        let ends = self.records.iter().map(Record::end).filter(|end| self.asked < *end);
+        ends.min().map_or(now, |end| now.min(end.minus(1)))
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
+    pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
+        let mut next = u16::try_from(cursor).unwrap_or(u16::MAX).min(Slot::COUNT);
+        let mut keys = Vec::new();
+        let mut width = 1;
+        while next < Slot::COUNT && keys.len() < count.max(1) {
+            let slots = next..Slot::COUNT.min(next + width);
+            next = slots.end;
+            width = SCAN_SLOTS_MAX.min(2 * width);
+            let found =
+                try_join_all(slots.map(|slot| self.in_time(self.keys_in(database, slot)))).await?;
+            keys.extend(found.into_iter().flatten());
+            // On an owner, nothing else in this loop waits.
+            tokio::task::yield_now().await;
+        }
+        Ok(ScanPage { cursor: u64::from(next % Slot::COUNT), keys })
+    }
+
+    async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
+        let namespace = record::namespace(database);
+        let found = loop {
+            self.require_majority(*record_ids_of_slot(slot).start())?;
+            let now = self.now();
+            let local = self.read_local_slot(slot, |local| {
+                let is_wanted = |data: &RecordData| record::is_in_namespace(data, &namespace);
+                local.are_current(now).then(|| FoundRecords::among(local, now, is_wanted))
+            });
+            let found = match local.flatten() {
+                Some(found) if !found.may_lack => found,
+                Some(_) | None => self.fetch(database, record_ids_of_slot(slot)).await?,
+            };
+            if !found.may_lack {
+                break found;
+            }
+            sleep(LOOKUP_RETRY_INTERVAL).await;
+        };
+        let now = found.time_to_judge(self.now());
+        let mut by_name: BTreeMap<Vec<u8>, Vec<Record>> = BTreeMap::new();
+        for record in found.records {
+            by_name.entry(record.name().to_vec()).or_default().push(record);
+        }
+        let with_kind = |(name, records)| Some((name, Entry::new(records, now).kind()?));
+        Ok(by_name.into_iter().filter_map(with_kind).collect())
+    }
+
+    /// The state of a key. Fails rather than call a key absent that may exist.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) async fn entry(&self, key: Key<'_>) -> Result<Entry> {
+        self.entry_with(key, Needs::AnyRecord).await
+    }
+
+    pub(crate) async fn entry_with(&self, key: Key<'_>, needs: Needs) -> Result<Entry> {
+        self.in_time(async {
+            loop {
+                let Lookup { entry, is_certain } = self.look_up(key, needs).await?;
+                // The majority may have created or prolonged the key, unless its deletion is final.
+                if !is_certain || !(entry.exists() || entry.is_write_blocked) {
+                    self.require_majority(KeyHash::of(key).0.key())?;
+                }
+                if is_certain {
+                    self.note_read(&entry);
+                    return Ok(entry);
+                }
+                Box::pin(sleep(LOOKUP_RETRY_INTERVAL)).await;
+            }
+        })
+        .await
+    }
+
+    /// Fails while this node refuses writes. That may last for hours, so no command waits for its end.
+    // Rule unknown-is-not-absent (V16).
+    pub(crate) fn require_majority(&self, id: RecordId) -> Result<()> {
+        if self.host().is_minority(id) { Err(KeyspaceError::NotReady) } else { Ok(()) }
+    }
+
+    /// Gives up on a read before the client does. Every command begins with a read, so the write of
+    /// a client that has moved on does not begin late.
+    async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+        timeout(self.inner.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
+    }
+
+    /// Unlike [`entry`](Self::entry), it does not wait for processes outside of the cluster.
+    pub(crate) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<Lookup> {
+        let hash = KeyHash::of(key);
+        if let Some(snapshot) = self.snapshot(&hash)
+            && let Some(entry) =
+                Box::pin(self.in_time(self.read_snapshot(&snapshot, key).map(Ok))).await?
+        {
+            self.expect_expiry_of(key, &entry);
+            return Ok(Lookup { entry, is_certain: true });
+        }
+        let now = self.now();
+        let mut may_have_missed = false;
+        let mut local = self.read_current_key(&hash, now, |local| {
+            let found = FoundRecords::of_key(local, now)?;
+            may_have_missed = found.is_missing_or_expired(now)
+                && !found.may_lack
+                && local.may_have_missed(self.arrived().elapsed());
+            Some(found)
+        });
+        if may_have_missed {
+            local = Box::pin(self.fetch_missed(key.database, &hash)).await;
+        }
+        // Even an owner forwards the creation of a key that must be absent (rule D14).
+        if let Some(found) = &local
+            && self.scope.provisional.is_some()
+            && Box::pin(self.lacks_own_write(key.database, &hash, &found.records)).await?
+        {
+            local = None;
+        }
+        let mut found = match local {
+            Some(found) if found.is_enough(needs) => found,
+            Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,
+        };
+        found.records.retain(|it| it.name() == key.name);
+        let is_certain = found.is_enough(needs);
+        let time = found.time_to_judge(self.now());
+        let entry = Entry::new(found.records, time);
+        self.expect_expiry_of(key, &entry);
+        Ok(Lookup { entry, is_certain })
+    }
+
+    /// Asks the other owners for a key that this node lacks or has only as expired. Without their
+    /// answer, the own records count, early enough that the command does not fail.
+    // Rule ask-after-silence (N6).
+    async fn fetch_missed(&self, database: u8, hash: &KeyHash) -> Option<FoundRecords> {
+        let fetch = self.fetch_once(database, hash.record_ids());
+        // A command may look up several times.
+        let until = self.arrived() + self.inner.settings.wait_max / 2;
+        if let Ok(Ok(found)) = timeout_at(until, fetch).await {
+            return Some(found);
+        }
+        let now = self.now();
+        self.read_current_key(hash, now, |local| FoundRecords::of_key(local, now))
+    }
+
+    /// Like [`fetch`](Self::fetch), but a script or transaction finds its own writes.
+    async fn fetch_key(&self, key: Key<'_>, hash: &KeyHash) -> Result<FoundRecords> {
+        loop {
+            let found = self.fetch(key.database, hash.record_ids()).await?;
+            if !self.lacks_own_write(key.database, hash, &found.records).await? {
+                return Ok(found);
+            }
+            sleep(PAUSE_MIN).await;
+        }
+    }
+
+    /// The records in a range, from the nodes that may have some. It tries until the node stops,
+    /// because some clients sign their user out after any error: call it [in time](Self::in_time).
+    async fn fetch(&self, database: u8, ids: RangeInclusive<RecordId>) -> Result<FoundRecords> {
+        loop {
+            match self.fetch_once(database, ids.clone()).await {
+                Err(KeyspaceError::NotReady) if !self.host().is_closed() => {}
+                fetched => return fetched,
+            }
+            self.require_majority(*ids.start())?;
+            sleep(LOOKUP_RETRY_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

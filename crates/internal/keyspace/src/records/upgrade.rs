@@ -1,0 +1,58 @@
+//! Prolongs keys whose records are not lasting.
+//!
+//! Such a record lives for 29 or 30 days. Releases before 0.2.0 wrote no others, and a fixed member
+//! of release 0.3.0 may write them until it has met all members. If the key is to live longer, the
+//! sweep moves the content to a lasting record.
+
+use session::{Edit, Time};
+
+use crate::commands::keys::copy;
+use crate::commands::members as elements;
+use crate::layout::record::{self, PREDECESSOR, Record, Role};
+use crate::limits::MOVED_BEFORE_MS;
+use crate::meaning::entry::Entry;
+use crate::records::access::{DISCARDED, RecordData};
+use crate::records::writing::NewRecord;
+use crate::{Host, Key, Keyspace, Kind, Result};
+
+impl<H: Host> Keyspace<H> {
+    /// Moves the content of records whose life ends before their key expires. A write in the
+    /// milliseconds between copy and end is lost; a deletion wins.
+    pub(crate) async fn prolong(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        let Some(kind) = entry.kind() else { return Ok(()) };
+        let is_due = |it: &&Record| ends_early(&it.data, it.role, entry.now);
+        for record in entry.live.iter().filter(is_due) {
+            if kind != Kind::Set {
+                // Which value counts depends on all records.
+                return self.continue_records(key, entry, &entry.live, copy(entry, kind)?).await;
+            }
+            let parts = elements::parts(record::elements(&record.data));
+            self.continue_records(key, entry, std::slice::from_ref(record), parts).await?;
+        }
+        Ok(())
+    }
+
+    async fn continue_records(
+        &self,
+        key: Key<'_>,
+        entry: &Entry,
+        old: &[Record],
+        parts: Vec<Vec<Edit>>,
+    ) -> Result<()> {
+        for mut content in parts {
+            content.push(Edit::SetRegister(PREDECESSOR, old[0].id.0.as_slice().into()));
+            self.create(NewRecord { key, role: old[0].role, expiry: entry.expiry(), content })
+                .await?;
+        }
+        self.end_all(old, DISCARDED).await
+    }
+}
+
+/// True if the life of a record is nearly over, and its key is to live longer.
+pub(crate) fn ends_early(data: &RecordData, role: Role, now: Time) -> bool {
+    let life_end = record::life_end(data, role);
+    life_end.since(now) < MOVED_BEFORE_MS && life_end < record::expiry(data)
+}
+
+#[cfg(test)]
+mod tests;

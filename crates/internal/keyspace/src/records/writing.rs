@@ -1,0 +1,444 @@
+//! Creating, editing and ending records. Each write waits for all owners.
+
+use std::time::Duration;
+
+use protocol::limits::EDITS_MAX;
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
+use session::reserved::SOLE;
+use session::{AttributeName, Edit, EndReason, SKEW_MS_MAX, Time, VersionVector};
+use tokio::time::Instant;
+
+use crate::atomicity::leases::LEASE_PREFIX;
+use crate::layout::record::{Record, Role};
+use crate::limits::{
+    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, MARKER_SPREADS_MS,
+    NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
+};
+use crate::meaning::entry::Entry;
+use crate::records::access::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
+use crate::records::reading::Needs;
+use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, count};
+
+/// The pauses of a command that starts again because one of its records has ended.
+pub(crate) struct Restarts(Duration);
+
+impl Restarts {
+    pub(crate) const fn new() -> Self {
+        Self(PAUSE_MIN)
+    }
+
+    pub(crate) async fn pause(&mut self) -> Result<()> {
+        if self.0 >= PAUSE_MAX {
+            return Err(KeyspaceError::Unavailable);
+        }
+        tokio::time::sleep(self.0).await;
+        self.0 *= 2;
+        Ok(())
+    }
+}
+
+/// A record that is about to begin.
+pub(crate) struct NewRecord<'a> {
+    pub(crate) key: Key<'a>,
+    pub(crate) role: Role,
+    pub(crate) expiry: Time,
+    pub(crate) content: Vec<Edit>,
+}
+
+/// How the creation of a record has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Creation {
+    /// The id and the version of the new record.
+    Done(RecordId, VersionVector),
+    /// The record was to be the only one of its key, and another record was first.
+    AlreadyExists,
+}
+
+/// How a write has ended that relies on an earlier read of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    Written,
+    /// Since that read, another command has ended the record, or created a key that must be absent.
+    Conflict,
+}
+
+impl NewRecord<'_> {
+    fn random_id(&self) -> RecordId {
+        KeyHash::of(self.key).random_record_id()
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// The state of a key for a write that needs to know whether it exists.
+    pub(crate) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
+        self.purge(key, self.entry(key).await?).await
+    }
+
+    /// The state of a key for a write that creates it if necessary. If the key exists outside of
+    /// this cluster, the records merge later.
+    pub(crate) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
+        let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+        self.prepare_write(key, entry).await
+    }
+
+    /// What [`entry_to_write`](Self::entry_to_write) does after its read.
+    pub(crate) async fn prepare_write(&self, key: Key<'_>, entry: Entry) -> Result<Entry> {
+        if entry.is_write_blocked {
+            count(&self.inner.writes_dropped_as_final);
+            // Under a turn, the round trip would hold up all commands that wait for the key.
+            if self.is_single_without_turn() {
+                Box::pin(self.confirm_markers(&entry)).await;
+            }
+        }
+        self.purge(key, entry).await
+    }
+
+    /// Brings the new markers of a key to all owners. Otherwise an owner could serve the old value
+    /// after the reply to a dropped write.
+    async fn confirm_markers(&self, entry: &Entry) {
+        for marker in &entry.markers {
+            if entry.now.since(marker.created()) < MARKER_SPREADS_MS {
+                let same_expiry = Vec::from_iter(marker.write_expiry(marker.expiry(), entry.now));
+                // The write is dropped in any case, so its client has nothing to repeat.
+                let _ = self.commit_edits(editing(marker, same_expiry)).await;
+            }
+        }
+    }
+
+    /// Ends the dead records of an entry, and announces its expiry.
+    pub(crate) async fn purge(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
+        self.end_all(&std::mem::take(&mut entry.dead), EXPIRED).await?;
+        if std::mem::take(&mut entry.has_expired) {
+            if key.database == DATABASES && key.name.starts_with(LEASE_PREFIX.as_bytes()) {
+                tracing::debug!(target: "keyspace::writing", "ended a lease that has expired");
+            }
+            count(&self.inner.expired);
+            self.announce("expired", key);
+        }
+        Ok(entry)
+    }
+
+    /// Creates a record. If an attempt seems to fail, there may be two, unless it adds.
+    pub(crate) async fn create(&self, new: NewRecord<'_>) -> Result<()> {
+        if adds(&new.content) {
+            return self.create_within(&new, COMMIT_TIMEOUT).await.map(drop);
+        }
+        match self.create_within(&new, FIRST_ATTEMPT).await {
+            Err(KeyspaceError::Unavailable) => self.create_within(&new, COMMIT_TIMEOUT).await,
+            created => created,
+        }?;
+        Ok(())
+    }
+
+    /// Creates a record unless the name has one.
+    // Rule sole-session (D14).
+    pub(crate) async fn create_sole(
+        &self,
+        mut new: NewRecord<'_>,
+        entry: &Entry,
+    ) -> Result<Creation> {
+        self.end_all(&entry.empty, EXPIRED).await?;
+        new.content.push(sole_mark());
+        let first = new.random_id();
+        let created = self.create_as(first, &new, FIRST_ATTEMPT).await;
+        if created != Err(KeyspaceError::Unavailable) {
+            return created;
+        }
+        // It may have been forwarded to an owner that has crashed.
+        let created = Box::pin(self.create_sole_again(&new, first)).await;
+        if new.key.database == DATABASES
+            && !matches!(created, Ok(Creation::Done(id, _)) if id == first)
+        {
+            // An owner that was only slow may yet create the first lease, which nobody would end.
+            let keys = self.plain();
+            tokio::spawn(async move {
+                tokio::time::sleep(FIRST_ATTEMPT).await;
+                keys.start_ending_id(first, VersionVector::new());
+            });
+        }
+        created
+    }
+
+    /// The second attempt. It is also refused if the attempt with the id `first` has taken effect.
+    async fn create_sole_again(&self, new: &NewRecord<'_>, first: RecordId) -> Result<Creation> {
+        let until = Instant::now() + COMMIT_TIMEOUT;
+        while Instant::now() < until {
+            let creation = self.create_within(new, COMMIT_TIMEOUT).await?;
+            if creation != Creation::AlreadyExists {
+                return Ok(creation);
+            }
+            let entry = self.entry_to_write(new.key).await?;
+            if entry.exists() {
+                let own = entry.live.iter().find(|record| record.id == first);
+                let Some(own) = own else { return Ok(Creation::AlreadyExists) };
+                if !self.scope.skips_backups || self.inner.settings.ack_required {
+                    self.confirm_sole(new.key, own).await?;
+                }
+                return Ok(Creation::Done(first, own.data.version.clone()));
+            }
+            // The crashed owner may have sent the record that is in the way to only some of the
+            // others. They compare their copies once it is suspected.
+            tokio::time::sleep(LOOKUP_RETRY_INTERVAL).await;
+        }
+        Err(KeyspaceError::Unavailable)
+    }
+
+    /// Brings `own` to all owners, because its creation may have reached only some. Fails if an
+    /// owner that lacked `own` has let a rival win. Both records then stay: each may have additions.
+    // Rules sole-session (D14), required-acks (C2).
+    async fn confirm_sole(&self, key: Key<'_>, own: &Record) -> Result<()> {
+        self.commit_edits(editing(own, vec![sole_mark()])).await?;
+        for rival in self.entry_to_write(key).await?.live {
+            if rival.id != own.id && rival.data.attributes.register(SOLE).is_some() {
+                return Err(KeyspaceError::Unavailable);
+            }
+        }
+        Ok(())
+    }
+
+    /// One attempt to create a record. `timeout` limits the search for an owner.
+    pub(crate) async fn create_within(
+        &self,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Creation> {
+        self.create_as(new.random_id(), new, timeout).await
+    }
+
+    /// The same with this id for the record.
+    async fn create_as(
+        &self,
+        id: RecordId,
+        new: &NewRecord<'_>,
+        timeout: Duration,
+    ) -> Result<Creation> {
+        if new.key.name.len() > NAME_BYTES_MAX {
+            return Err(KeyspaceError::TooLarge(format!("a name may have {NAME_BYTES_MAX} bytes")));
+        }
+        let mut edits = new.key.first_edits(new.role, new.expiry);
+        edits.extend_from_slice(&new.content);
+        self.mark_provisional(new.key, &mut edits);
+        check_size(&edits)?;
+        self.commit_creation(new.key, id, &edits, timeout).await
+    }
+
+    /// Edits a record. The edits may be repeated, unless one adds.
+    pub(crate) async fn edit(&self, record: &Record, mut edits: Vec<Edit>) -> Result<Attempt> {
+        if self.scope.provisional.is_some()
+            && let Some(key) = Key::of(&record.data)
+        {
+            self.mark_provisional(key, &mut edits);
+        }
+        check_size(&edits)?;
+        if let Some(snapshot) = &record.snapshot {
+            return Box::pin(self.edit_snapshot(snapshot, record, edits)).await;
+        }
+        if self.may_defer(record, &edits) && self.executes(record) {
+            return Box::pin(self.defer(record, editing(record, edits))).await;
+        }
+        self.commit_to(record, editing(record, edits)).await
+    }
+
+    /// Like [`commit_edits`](Self::commit_edits), and the next reads of a batch find the edits.
+    pub(crate) async fn commit_to(&self, record: &Record, commit: Commit) -> Result<Attempt> {
+        let adds = adds(&commit.edits);
+        let outcome = self.commit_with_retry(commit).await;
+        if self.scope.provisional.is_some()
+            && let Some(key) = Key::of(&record.data)
+        {
+            self.note_write(key.database, record.id, &outcome);
+        }
+        self.finish_write(record.id, adds, &outcome)
+    }
+
+    /// Sends a commit from [`editing`], whose size the caller has checked.
+    pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
+        let (id, adds) = (commit.key, adds(&commit.edits));
+        let outcome = self.commit_with_retry(commit).await;
+        self.finish_write(id, adds, &outcome)
+    }
+
+    /// Makes a second attempt after an owner has failed, unless an edit adds.
+    pub(crate) async fn commit_with_retry(&self, commit: Commit) -> CommitOutcome {
+        if !adds(&commit.edits) {
+            let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
+            if !matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
+                return outcome;
+            }
+        }
+        Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await
+    }
+
+    /// Makes one attempt.
+    pub(crate) async fn commit_once(&self, commit: Commit) -> Result<Attempt> {
+        let (id, adds) = (commit.key, adds(&commit.edits));
+        let outcome = self.host().commit(commit, COMMIT_TIMEOUT).await;
+        self.finish_write(id, adds, &outcome)
+    }
+
+    fn finish_write(&self, id: RecordId, adds: bool, outcome: &CommitOutcome) -> Result<Attempt> {
+        self.outdate_snapshot(id, adds);
+        if adds && *outcome == CommitOutcome::Unknown {
+            return Err(KeyspaceError::Uncertain);
+        }
+        self.attempt_of(outcome)
+    }
+
+    /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
+    /// expiry of the key.
+    pub(crate) async fn add(
+        &self,
+        (key, kind): (Key<'_>, Kind),
+        entry: &Entry,
+        record: Option<&Record>,
+        mut content: Vec<Edit>,
+    ) -> Result<Attempt> {
+        self.share_expiry(key, entry).await?;
+        let expiry = self.expiry_to_keep(key, entry);
+        let stores_no_expiry = record.is_some() && self.expires_with_other_script(key, entry);
+        let Some(record) = record.or_else(|| entry.reusable(kind)) else {
+            let new = NewRecord { key, role: Role::Data(kind), expiry, content };
+            self.create(new).await?;
+            return Ok(Attempt::Written);
+        };
+        if record.expiry() != expiry && !stores_no_expiry {
+            content.extend(record.write_expiry(expiry, entry.now));
+        }
+        // Removed fields must not use up the names. Rule overflow-registers (A6).
+        let limits = self.inner.settings.session_limits.for_records();
+        if let Some(edit) = record.data.begin_overflow(&limits) {
+            content.insert(0, edit);
+        }
+        self.edit(record, content).await
+    }
+
+    /// Ends a record. Only a renaming conflicts with an earlier end.
+    pub(crate) async fn end(
+        &self,
+        id: RecordId,
+        context: VersionVector,
+        reason: EndReason,
+    ) -> Result<Attempt> {
+        // The record may be a lock that guards these edits. The reply reports their failure.
+        let _ = self.confirm_edits().await;
+        self.forget_write(id);
+        let commit = ending(id, context, reason);
+        match self.commit_once(commit.clone()).await {
+            // It may have been forwarded to an owner that has crashed. A repeated renaming would
+            // take the first one for that of another command.
+            Err(KeyspaceError::Unavailable) if reason != RENAMED => self.commit_once(commit).await,
+            attempt => attempt,
+        }
+    }
+
+    /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
+    pub(crate) fn start_ending(&self, record: &Record) {
+        self.start_ending_id(record.id, record.data.version.clone());
+    }
+
+    pub(crate) fn start_ending_id(&self, id: RecordId, context: VersionVector) {
+        self.forget_write(id);
+        self.host().commit_detached(ending(id, context, DISCARDED));
+        self.outdate_snapshot(id, false);
+    }
+
+    /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
+    /// record that another node creates at this moment stays.
+    // Rule unrestored-is-not-absent (J7).
+    pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
+        let commit = KeyHash::of(key).ending_all(now.minus(2 * SKEW_MS_MAX));
+        Box::pin(self.commit_once(commit)).await.map(drop)
+    }
+
+    /// Ends records, in this order.
+    pub(crate) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
+        for record in records {
+            Box::pin(self.end(record.id, record.data.version.clone(), reason)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a string, a hash or a member may not have this size.
+    pub(crate) fn check_bytes(&self, bytes: usize) -> Result<()> {
+        let configured = self.inner.settings.key_bytes_max;
+        // Concurrent writes can make a hash larger than its limit, and it must still fit.
+        let by_frame = self.inner.settings.frame_bytes_max / 2;
+        let (max, remedy) = match configured <= by_frame {
+            true => (configured, "resp.key_bytes_max"),
+            false => (by_frame, "limits.frame_bytes_max"),
+        };
+        if bytes > max {
+            return Err(KeyspaceError::TooLarge(format!(
+                "the value is too large: the key would take {bytes} bytes, and the limit is {max}; \
+                 store less, or raise {remedy}"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn sole_mark() -> Edit {
+    Edit::SetRegister(AttributeName::from_static(SOLE), "".into())
+}
+
+pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
+    let context = record.data.version.clone();
+    Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
+}
+
+const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
+    Commit {
+        key: id,
+        lifecycle: Lifecycle::End(reason),
+        context,
+        edits: Vec::new(),
+        level: Ack::All,
+    }
+}
+
+/// True if these edits would count twice if they were repeated.
+pub(crate) fn adds(edits: &[Edit]) -> bool {
+    edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
+}
+
+/// An owner would take larger edits for a violation of the protocol.
+fn check_size(edits: &[Edit]) -> Result<()> {
+    if edits.len() <= EDITS_MAX
+        && edits.iter().map(Edit::size_bytes).sum::<usize>() <= EDIT_BYTES_MAX
+    {
+        return Ok(());
+    }
+    Err(KeyspaceError::TooLarge(format!(
+        "the value is too large: one write has at most {EDIT_BYTES_MAX} bytes"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_host::TestHost;
+
+    #[tokio::test]
+    async fn a_second_attempt_tells_its_own_first_one_from_a_rival() {
+        let keys = TestHost::new().keyspace();
+        let new = NewRecord {
+            key: Key { database: 0, name: b"lock" },
+            role: Role::Data(Kind::String),
+            expiry: Time(u64::MAX),
+            content: vec![sole_mark()],
+        };
+        let lost = new.random_id();
+        let winner = keys.create_sole_again(&new, lost).await.unwrap();
+        let Creation::Done(winner_id, _) = winner else { panic!("the lock is free") };
+        assert_ne!(winner_id, lost);
+        assert_eq!(keys.create_sole_again(&new, lost).await, Ok(Creation::AlreadyExists));
+        assert_eq!(keys.create_sole_again(&new, winner_id).await, Ok(winner));
+
+        // A plain write beside the first attempt is no rival, but a second sole record is.
+        let plain = NewRecord { content: Vec::new(), ..new };
+        keys.create_as(lost, &plain, COMMIT_TIMEOUT).await.unwrap();
+        let again = keys.create_sole_again(&new, winner_id).await;
+        assert!(matches!(again, Ok(Creation::Done(id, _)) if id == winner_id));
+        assert_eq!(keys.create_sole_again(&new, lost).await, Err(KeyspaceError::Unavailable));
+    }
+}

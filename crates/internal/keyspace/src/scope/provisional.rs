@@ -1,0 +1,300 @@
+//! Keeps a key from staying without the expiry that a script or a transaction is about to give it.
+//!
+//! Their commands take effect one by one, and the node may crash between `INCR` and `EXPIRE`. So a
+//! write that would leave a key without an expiry stores a *provisional* one, which the later
+//! commands of the batch do not see. A key that had no expiry before gets no provisional one.
+//!
+//! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
+//! expire with its turns, so after a crash the next script finds none of them. At its end, the
+//! script removes the provisional expiries that are left. It fails unless the owners learn of that in
+//! time, because another node may otherwise have ended a key with the script's writes in it. These
+//! expiries are marked in their records. No other client copies them: the script would miss the copy.
+//! And a node asks the other owners before it lets one pass: its own copy may lack the removal.
+//!
+//! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
+//! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use parking_lot::MutexGuard;
+use session::{Edit, SKEW_MS_MAX, Time};
+
+use crate::layout::record::{self, NEVER, Record};
+use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
+use crate::meaning::entry::Entry;
+use crate::records::own_writes::OwnWrites;
+use crate::records::reading::Needs;
+use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+
+/// A database and a name.
+type Name = (u8, Vec<u8>);
+
+/// The provisional expiries of one script or transaction.
+#[derive(Default)]
+pub(crate) struct Provisional {
+    /// The provisional expiry of any new key. Only a script has one.
+    of_new_keys: Option<Time>,
+    /// The expiries that the remaining commands of a transaction will set.
+    planned: BTreeMap<Name, Time>,
+    /// An entry counts only while its key has exactly this expiry. So the entry does no harm if its
+    /// write has failed, or if another command has set an expiry since.
+    given: BTreeMap<Name, GivenExpiry>,
+    /// The expiries that the batch has last read or tried to write, unless it has removed the key.
+    expected: BTreeMap<Name, Time>,
+    pub(crate) own_writes: OwnWrites,
+}
+
+#[derive(Clone, Copy)]
+struct GivenExpiry {
+    time: Time,
+    /// True if the batch has created the key.
+    is_new_key: bool,
+}
+
+impl Provisional {
+    pub(crate) fn for_script(of_new_keys: Time) -> Self {
+        Self { of_new_keys: Some(of_new_keys), ..Self::default() }
+    }
+
+    pub(crate) fn plan(&mut self, key: Key<'_>, time: Time) {
+        self.planned.insert(name_of(key), time);
+    }
+}
+
+impl<H: Host> Keyspace<H> {
+    /// Call it before the last command of a transaction that sets the expiry of this key.
+    pub fn end_planned_expiry(&self, key: Key<'_>) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.planned.remove(&name_of(key));
+        }
+    }
+
+    /// Call it when a script or `FLUSHDB` within a transaction may remove any key.
+    pub fn forget_expected_expiries(&self) {
+        if let Some(mut provisional) = self.provisional() {
+            provisional.expected.clear();
+        }
+    }
+
+    /// Notes the expiry with which a later command of the batch creates the key, should it be absent.
+    pub(crate) fn expect_expiry(&self, key: Key<'_>, time: Time) {
+        let Some(mut provisional) = self.provisional() else { return };
+        if time == NEVER {
+            provisional.expected.remove(&name_of(key));
+        } else {
+            provisional.expected.insert(name_of(key), time);
+        }
+    }
+
+    /// The same for a key that a command has read.
+    pub(crate) fn expect_expiry_of(&self, key: Key<'_>, entry: &Entry) {
+        if self.scope.provisional.is_some() && entry.exists() {
+            self.expect_expiry(key, self.expiry_of(key, entry));
+        }
+    }
+
+    /// The expiry of a key as commands see it. An absent key has the expected one.
+    pub(crate) fn expiry_of(&self, key: Key<'_>, entry: &Entry) -> Time {
+        let Some(provisional) = self.provisional() else { return entry.expiry() };
+        if !entry.exists() {
+            return provisional.expected.get(&name_of(key)).copied().unwrap_or(NEVER);
+        }
+        match provisional.given.get(&name_of(key)) {
+            Some(given) if given.time == entry.expiry() => NEVER,
+            Some(_) | None => entry.expiry(),
+        }
+    }
+
+    /// What a write stores that is to leave the key with the expiry `wanted`.
+    pub(crate) fn expiry_to_store(&self, key: Key<'_>, entry: &Entry, wanted: Time) -> Time {
+        self.expect_expiry(key, wanted);
+        let Some(mut provisional) = self.provisional() else { return wanted };
+        let name = name_of(key);
+        let given = provisional.given.get(&name).map(|given| given.time);
+        if wanted != NEVER {
+            if given == Some(wanted) {
+                provisional.given.remove(&name);
+            }
+            return wanted;
+        }
+        let before = entry.expiry();
+        if entry.exists() && (before == NEVER || given == Some(before)) {
+            return before;
+        }
+        let Some(mut time) = provisional.planned.get(&name).copied().or(provisional.of_new_keys)
+        else {
+            return NEVER;
+        };
+        if entry.exists() {
+            // A crash must not shorten the life of the key, and the time must differ from a real one.
+            time = time.max(before.plus(1));
+        }
+        provisional.given.insert(name, GivenExpiry { time, is_new_key: !entry.exists() });
+        time
+    }
+
+    /// What a write of fields or members stores. It leaves the expiry as it is.
+    pub(crate) fn expiry_to_keep(&self, key: Key<'_>, entry: &Entry) -> Time {
+        if self.expires_with_other_script(key, entry) {
+            return NEVER;
+        }
+        if entry.exists() {
+            return entry.expiry();
+        }
+        self.expiry_to_store(key, entry, self.expiry_of(key, entry))
+    }
+
+    /// True if the key has the provisional expiry of another client's script. A write that keeps the
+    /// expiry of such a key stores none.
+    // Rule silent-holder-loses-lease (Q3).
+    pub(crate) fn expires_with_other_script(&self, key: Key<'_>, entry: &Entry) -> bool {
+        entry.leading().is_some_and(Record::has_provisional_expiry)
+            && self.expiry_of(key, entry) != NEVER
+    }
+
+    /// Marks the provisional expiry in these edits, if a script has created the key.
+    pub(crate) fn mark_provisional(&self, key: Key<'_>, edits: &mut [Edit]) {
+        if let Some(provisional) = self.provisional()
+            && let Some(time) = provisional.of_new_keys
+            && provisional.given.get(&name_of(key)).is_some_and(|given| given.is_new_key)
+        {
+            for edit in edits {
+                record::mark_provisional(edit, time);
+            }
+        }
+    }
+
+    /// True if a script has given this record its expiry, and has yet to replace that expiry.
+    pub(crate) fn expires_with_script(&self, record: &Record) -> bool {
+        let Some(provisional) = self.provisional() else { return false };
+        provisional.of_new_keys.is_some()
+            && provisional.given.values().any(|given| given.time == record.expiry())
+    }
+
+    /// Call it when a key has got a real expiry. That saves the read at the end of a script. Fails if
+    /// the script was too late.
+    pub(crate) fn forget_provisional(&self, key: Key<'_>) -> Result<()> {
+        let Some(mut provisional) = self.provisional() else { return Ok(()) };
+        match provisional.given.remove(&name_of(key)) {
+            Some(given) if provisional.of_new_keys.is_some() => self.check_replaced_in_time(given),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Moves the provisional expiries of a script to `until`, if that is due.
+    pub(crate) async fn prolong_provisional(&self, until: Time) -> Result<()> {
+        if !self.advance_provisional(until) {
+            return Ok(());
+        }
+        let given = self.given_expiries();
+        let mut writes = Vec::new();
+        for (name, given) in &given {
+            if given.time < until {
+                writes.push(self.prolong_one(key_of(name), *given, until));
+            }
+        }
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Removes the provisional expiries of a script. `outer` may plan an expiry of its own.
+    pub(crate) async fn remove_provisional(&self, outer: &Self) -> Result<()> {
+        let given = self.given_expiries();
+        let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Ends the new keys that have a provisional expiry. If that fails, they expire.
+    pub(crate) async fn discard_provisional(&self) {
+        let given = self.given_expiries();
+        let mut reads = Vec::new();
+        for (name, given) in &given {
+            if given.is_new_key {
+                reads.push(self.provisional_part(key_of(name), *given));
+            }
+        }
+        for entry in join_all(reads).await.into_iter().flatten() {
+            for record in &entry.live {
+                // Another client may have begun the key anew in an empty record.
+                if !record::is_empty(&record.data, record.role) {
+                    self.start_ending(record);
+                }
+            }
+        }
+    }
+
+    /// Returns true if the new keys of a script had less time left than a lease before its renewal.
+    /// Further new keys then expire at `until`.
+    fn advance_provisional(&self, until: Time) -> bool {
+        let due =
+            self.host().cluster_time().plus(LEASE_MS - LEASE_RENEWED_AFTER.as_millis() as u64);
+        let Some(mut provisional) = self.provisional() else { return false };
+        let is_due = provisional.of_new_keys.is_some_and(|time| time <= due && time < until);
+        if is_due {
+            provisional.of_new_keys = Some(until);
+        }
+        is_due
+    }
+
+    async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        self.write_expiry_time(&entry, until).await?;
+        let in_time = self.forget_provisional(key);
+        if entry.exists()
+            && let Some(mut provisional) = self.provisional()
+        {
+            provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
+        }
+        in_time
+    }
+
+    async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        if entry.exists() {
+            self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
+        }
+        self.check_replaced_in_time(given)
+    }
+
+    /// The records of a key that still have this provisional expiry. Fails if that time has passed,
+    /// which the stopped clock of the script does not show.
+    async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
+        let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+        if given.time <= self.host().cluster_time() {
+            return Err(KeyspaceError::Unavailable);
+        }
+        // A write of another client may be on its way to an empty record.
+        entry.live.append(&mut entry.empty);
+        entry.live.retain(|record| record.expiry() == given.time);
+        Ok(entry)
+    }
+
+    /// Call it when the owners have the expiry that replaces `given`. Fails if the clock of any node
+    /// may have reached `given`: that node may have ended the key, and an end wins over each edit.
+    fn check_replaced_in_time(&self, given: GivenExpiry) -> Result<()> {
+        if given.time <= self.host().cluster_time().plus(SKEW_MS_MAX) {
+            return Err(KeyspaceError::Unavailable);
+        }
+        Ok(())
+    }
+
+    fn given_expiries(&self) -> BTreeMap<Name, GivenExpiry> {
+        self.provisional().map(|provisional| provisional.given.clone()).unwrap_or_default()
+    }
+
+    /// `None` outside of a script or a transaction.
+    pub(crate) fn provisional(&self) -> Option<MutexGuard<'_, Provisional>> {
+        Some(self.scope.provisional.as_ref()?.lock())
+    }
+}
+
+fn name_of(key: Key<'_>) -> Name {
+    (key.database, key.name.to_vec())
+}
+
+fn key_of((database, name): &Name) -> Key<'_> {
+    Key { database: *database, name }
+}
+
+#[cfg(test)]
+mod tests;
