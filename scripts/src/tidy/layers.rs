@@ -7,13 +7,19 @@ use super::tree::Tree;
 /// it.
 type Layers = (&'static str, &'static str);
 
-const CRATES: [Layers; 2] = [
+const CRATES: [Layers; 3] = [
     (
         "crates/internal/protocol/src/",
         "limits counters violation ack range session_events wire_version retry_budget codec \
          membership liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends outbox reporter unsynced commit repair handoff memory capacity read \
          node withdrawal",
+    ),
+    (
+        "crates/internal/keyspace/src/",
+        // The first four are items of the root, which every layer may use.
+        "Keyspace WeakKeyspace Scope count limits error types host layout meaning scope records \
+         atomicity commands",
     ),
     (
         "crates/replica/src/",
@@ -32,8 +38,8 @@ fn check_crate(tree: &Tree, (folder, modules): Layers) -> Vec<Finding> {
     for (file, rust) in tree.rust().filter(|(file, _)| !file.is_test()) {
         let Some(path) = file.path.strip_prefix(folder) else { continue };
         let module = first_name(path);
-        // The root exports everything, also under former names. Only tests use the fixtures.
-        if matches!(module, "lib" | "former_names" | "fixtures") {
+        // The root exports everything, also under former names. Only tests use the last two.
+        if matches!(module, "lib" | "former_names" | "fixtures" | "test_host") {
             continue;
         }
         let Some(own_rank) = rank(module) else {

@@ -3,7 +3,13 @@
 
 use tokio::time::Instant;
 
-use crate::{Expiry, Host, Key, Keyspace, RecordId, Result, Scope, Turn};
+use crate::Keyspace;
+use crate::Scope;
+use crate::atomicity::turns::Turn;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::RecordId;
+use crate::types::{Expiry, Key};
 
 #[doc(hidden)]
 impl<H: Host> Keyspace<H> {

@@ -8,27 +8,25 @@
 //! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
 //! Rare steps are boxed, because every command allocates and moves its whole future.
 //!
+//! Each layer is a folder. It may use [`Keyspace`] and the layers below it; `cargo x tidy` checks
+//! the imports.
+//!
 //! ```text
-//! commands   keys, strings, hashes, sets, sorted_sets, additions, locks, events
-//!            migration and inspection serve a move from a Redis, and operators
-//! atomicity  turns lets the scripts, transactions and deciding commands of one key run one at a time
-//!            leases passes the turns from node to node
-//!            deferred lets the next of them run before the other owners have answered
-//!            snapshots does that for a node without a copy
-//!            claims takes a turn for one command, batches for a script or a transaction
-//!            provisional keeps their keys from staying without an expiry
-//!            own_writes lets them read what they have written
-//! records    reading and writing find and change them; sweep and upgrade replace them
-//!            large_sets finds the few that matter among hundreds
-//!            eviction tells the node which of them are read
-//! meaning    entry: what the records of a name mean together
-//! layout     record, elements, counters, number: the attributes of a record
-//! host       sessions maps keys and records onto users and sessions; host is the node that has them
-//! released   former_names keeps the methods that programs may still call
+//! commands   what the Redis port calls: strings, hashes, sets, locks, expiries
+//! atomicity  turns, which let the scripts and deciding commands of one key run one at a time
+//! records    finds, writes and sweeps the records of a key
+//! scope      what a running command or script remembers: its turns, edits and expiries
+//! meaning    what the records of a key mean together
+//! layout     the attributes of one record
+//! host       the node, and how keys and records map onto its users and sessions
 //! ```
+//!
+//! All layers share `limits`, `error` and `types`. `former_names` keeps the released methods that
+//! programs may still call. Log events name their targets, so a filter survives the move of a file.
 
 mod atomicity;
 mod commands;
+mod error;
 mod former_names;
 mod host;
 mod layout;
@@ -38,6 +36,7 @@ mod records;
 mod scope;
 #[cfg(test)]
 mod test_host;
+mod types;
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,10 +52,11 @@ pub use self::atomicity::turns::Turn;
 pub use self::commands::inspection::{KeyCount, RecordSummary};
 pub use self::commands::locks::SharedLock;
 pub use self::commands::sorted_sets::{ScoreCounts, ScoreIf};
-pub use self::host::{Host, NewSession, Settings};
+pub use self::error::{KeyspaceError, KeyspaceStartError, Result};
+pub use self::host::sessions::RecordId;
+pub use self::host::{Host, Message, NewSession, Settings};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
-pub use self::records::access::RecordId;
-pub use self::records::events::Message;
+pub use self::types::{Condition, ExpireIf, Expiry, Key, Kind, ScanPage, SetOutcome, Ttl};
 
 /// The keys of all databases. Clones share them, and keep the node running.
 #[derive(Clone)]
@@ -70,7 +70,7 @@ pub struct Keyspace<H: Host> {
 struct Scope {
     /// The time at which the clock of a [`Batch`] has stopped.
     now: Option<Time>,
-    turns: atomicity::turns::TurnPolicy,
+    turns: scope::command::TurnPolicy,
     /// See [`Keyspace::taking_over_if`].
     takes_over: bool,
     /// True if a new lease need only reach its first owner, with which it may be lost.
@@ -107,99 +107,6 @@ struct Inner<H: Host> {
 
 type NameFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
 
-/// A name in a database. `Debug` hides the name, which may contain a session id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Key<'a> {
-    /// Below [`DATABASES`].
-    pub database: u8,
-    /// At most [`NAME_BYTES_MAX`] bytes.
-    pub name: &'a [u8],
-}
-
-/// What a key holds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Bytes.
-    String,
-    /// Fields with values.
-    Hash,
-    /// Members.
-    Set,
-    /// Members with scores.
-    SortedSet,
-}
-
-/// When a key is to expire. A time in the past deletes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Expiry {
-    /// Not at all.
-    Never,
-    /// As before.
-    Keep,
-    /// After this many milliseconds.
-    InMs(i64),
-    /// At this Unix time in milliseconds.
-    AtMs(i64),
-}
-
-/// When a write takes effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// In any case.
-    Always,
-    /// If the key does not exist.
-    IfAbsent,
-    /// If the key exists.
-    IfPresent,
-}
-
-/// Conditions for a new expiry. All that are set must hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ExpireIf {
-    /// The key has no expiry.
-    pub nx: bool,
-    /// The key has an expiry.
-    pub xx: bool,
-    /// The new one is later.
-    pub gt: bool,
-    /// The new one is earlier.
-    pub lt: bool,
-}
-
-/// When a key expires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ttl {
-    /// There is no such key.
-    Absent,
-    /// It has no expiry.
-    Never,
-    /// It has one.
-    Expires {
-        /// Milliseconds from now.
-        in_ms: u64,
-        /// Unix time in milliseconds.
-        at_ms: u64,
-    },
-}
-
-/// Result of [`Keyspace::get_and_set`].
-#[derive(Clone, PartialEq, Eq)]
-pub struct SetOutcome {
-    /// False if the condition did not hold.
-    pub is_written: bool,
-    /// The value before.
-    pub previous: Option<Vec<u8>>,
-}
-
-/// Result of [`Keyspace::scan`].
-#[derive(Clone, PartialEq, Eq)]
-pub struct ScanPage {
-    /// Where the scan continues; 0 at its end.
-    pub cursor: u64,
-    /// Names, and what they hold.
-    pub keys: Vec<(Vec<u8>, Kind)>,
-}
-
 /// Counts since the start of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceCounts {
@@ -212,52 +119,6 @@ pub struct KeyspaceCounts {
     /// Messages that could not be sent to a member.
     pub messages_dropped: u64,
 }
-
-/// Why a command failed. No message contains a name or a value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyspaceError {
-    /// The state of the key is not known after `resp.wait_max`, so nothing was written to it.
-    #[error("this node is starting, or a node that may have this key does not answer; try again")]
-    NotReady,
-    /// A write was not confirmed. It may have taken effect.
-    #[error("a node that may have this key does not answer; try again")]
-    Unavailable,
-    /// An owner has no memory left.
-    #[error(
-        "memory for sessions is full; raise limits.memory, or let the application expire its \
-         sessions earlier"
-    )]
-    Full,
-    /// The key holds another kind of value.
-    #[error("Operation against a key holding the wrong kind of value")]
-    WrongType,
-    /// The source of a renaming does not exist. Spring Session matches the text.
-    #[error("no such key")]
-    NoSuchKey,
-    /// A limit would be exceeded. Nothing was written.
-    #[error("{0}")]
-    TooLarge(String),
-    /// An addition was not confirmed. Unlike other writes, it is not safe to repeat.
-    #[error("a node did not confirm the addition, which may or may not count; read the value")]
-    Uncertain,
-    /// The stored value is not an integer.
-    #[error("value is not an integer or out of range")]
-    NotAnInteger,
-    /// A value or an amount is no decimal number, or has more than 21 digits before its point.
-    #[error("value is not a valid float")]
-    NotAFloat,
-    /// A sum is out of range.
-    #[error("increment or decrement would overflow")]
-    Overflow,
-}
-
-/// The result of a command.
-pub type Result<T> = std::result::Result<T, KeyspaceError>;
-
-/// The configuration limits the sessions of a user, which would also limit the records of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the Redis port cannot be used with session.max_per_user; remove one of them")]
-pub struct KeyspaceStartError;
 
 impl<H: Host> Keyspace<H> {
     /// Starts to remove expired keys, until the last clone is dropped. Call it once for a node.
@@ -320,6 +181,11 @@ impl<H: Host> Keyspace<H> {
         &self.inner.host
     }
 
+    /// How long the creation of a lease takes: a round trip or two.
+    fn lease_creation_time(&self) -> Duration {
+        *self.inner.lease_creation_time.lock()
+    }
+
     fn now(&self) -> Time {
         self.scope.now.unwrap_or_else(|| self.host().cluster_time())
     }
@@ -333,27 +199,9 @@ impl<H: Host> WeakKeyspace<H> {
     }
 }
 
-impl Expiry {
-    /// The time that it names for a key that would expire at `before`.
-    fn resolve(self, before: Time, now: Time, host: &impl Host) -> Time {
-        match self {
-            Self::Never => layout::record::NEVER,
-            Self::Keep => before,
-            Self::InMs(ms) => Time(now.0.saturating_add_signed(ms)),
-            Self::AtMs(ms) => Time(ms.saturating_sub(host.wall_jump_ms()).try_into().unwrap_or(0)),
-        }
-    }
-}
-
 impl<H: Host + fmt::Debug> fmt::Debug for Keyspace<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Keyspace").field(&self.inner.host).finish()
-    }
-}
-
-impl fmt::Debug for Key<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key").field("database", &self.database).finish_non_exhaustive()
     }
 }
 

@@ -7,10 +7,18 @@ use futures_util::future::join_all;
 use session::Time;
 use tokio::time::Instant;
 
-use crate::atomicity::turns::{Turn, TurnPolicy};
+use crate::Keyspace;
+use crate::Scope;
+use crate::atomicity::turns::Turn;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::layout::record::{self, NEVER};
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER, TURNS_MAX};
-use crate::scope::provisional::Provisional;
-use crate::{Expiry, Host, Key, Keyspace, Result, Scope};
+use crate::meaning::entry::Entry;
+use crate::records::reading::Needs;
+use crate::scope::command::TurnPolicy;
+use crate::scope::provisional::{GivenExpiry, Provisional, key_of, name_of};
+use crate::types::{Expiry, Key};
 
 /// The turns of some keys. Dropping them lets the next commands for these keys run.
 pub struct Turns<H: Host>(Vec<Turn<H>>);
@@ -83,6 +91,80 @@ impl<H: Host> Keyspace<H> {
             ..self.scope.clone()
         };
         Batch { outer: self.clone(), keys: self.with_scope(scope), turns }
+    }
+
+    /// Moves the provisional expiries of a script to `until`, if that is due.
+    async fn prolong_provisional(&self, until: Time) -> Result<()> {
+        if !self.advance_provisional(until) {
+            return Ok(());
+        }
+        let given = self.given_expiries();
+        let mut writes = Vec::new();
+        for (name, given) in &given {
+            if given.time < until {
+                writes.push(self.prolong_one(key_of(name), *given, until));
+            }
+        }
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Removes the provisional expiries of a script. `outer` may plan an expiry of its own.
+    async fn remove_provisional(&self, outer: &Self) -> Result<()> {
+        let given = self.given_expiries();
+        let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
+        join_all(writes).await.into_iter().collect()
+    }
+
+    /// Ends the new keys that have a provisional expiry. If that fails, they expire.
+    async fn discard_provisional(&self) {
+        let given = self.given_expiries();
+        let mut reads = Vec::new();
+        for (name, given) in &given {
+            if given.is_new_key {
+                reads.push(self.provisional_part(key_of(name), *given));
+            }
+        }
+        for entry in join_all(reads).await.into_iter().flatten() {
+            for record in &entry.live {
+                // Another client may have begun the key anew in an empty record.
+                if !record::is_empty(&record.data, record.role) {
+                    self.start_ending(record);
+                }
+            }
+        }
+    }
+
+    async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        self.write_expiry_time(&entry, until).await?;
+        let in_time = self.forget_provisional(key);
+        if entry.exists()
+            && let Some(mut provisional) = self.provisional()
+        {
+            provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
+        }
+        in_time
+    }
+
+    async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
+        let entry = self.provisional_part(key, given).await?;
+        if entry.exists() {
+            self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
+        }
+        self.check_replaced_in_time(given)
+    }
+
+    /// The records of a key that still have this provisional expiry. Fails if that time has passed,
+    /// which the stopped clock of the script does not show.
+    async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
+        let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
+        if given.time <= self.host().cluster_time() {
+            return Err(KeyspaceError::Unavailable);
+        }
+        // A write of another client may be on its way to an empty record.
+        entry.live.append(&mut entry.empty);
+        entry.live.retain(|record| record.expiry() == given.time);
+        Ok(entry)
     }
 }
 

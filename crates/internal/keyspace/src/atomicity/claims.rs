@@ -6,10 +6,14 @@
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::atomicity::turns::{Turn, TurnPolicy};
+use crate::Keyspace;
+use crate::atomicity::turns::Turn;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::KeyHash;
 use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_DIVISOR, CLAIM_WAIT_MAX, MEMBERS_QUEUED_MAX};
-use crate::records::access::KeyHash;
-use crate::{Host, Key, Keyspace, Result};
+use crate::scope::command::TurnPolicy;
+use crate::types::Key;
 
 /// What a command does if its turn does not come.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -42,20 +42,21 @@ use session::{AttributeName, Edit, Time, VersionVector};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use crate::layout::record::{self, MEMBERS, Record, Role};
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Creation;
+use crate::host::sessions::{KeyHash, RecordId};
+use crate::layout::record::{self, LEASE_PREFIX, MEMBERS, Record, Role};
+use crate::layout::snapshot::SharedSnapshot;
 use crate::limits::{
-    FIRST_LEASE_CREATIONS, LEASE_MS, LEASE_POLL_DIVISOR, LEASE_POLL_MAX, LEASE_PROBED_EVERY,
-    LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, LEFT_FREE_ATTEMPTS, LEFT_FREE_MAX, PAUSE_MIN,
-    SHARED_LEASE_CREATIONS, USUAL_LEASE_CREATIONS, WANTED_LEASE_SHARED_FOR,
+    DATABASES, FIRST_LEASE_CREATIONS, LEASE_MS, LEASE_POLL_DIVISOR, LEASE_POLL_MAX,
+    LEASE_PROBED_EVERY, LEASE_RENEWED_AFTER, LEASE_SHARED_FOR, LEFT_FREE_ATTEMPTS, LEFT_FREE_MAX,
+    PAUSE_MIN, SHARED_LEASE_CREATIONS, USUAL_LEASE_CREATIONS, WANTED_LEASE_SHARED_FOR,
 };
 use crate::meaning::entry::Entry;
-use crate::records::access::{KeyHash, RecordId};
-use crate::records::snapshots::SharedSnapshot;
-use crate::records::writing::{Creation, NewRecord, editing};
-use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result};
-
-/// How the name of a lease begins. The hash of its key follows.
-pub(crate) const LEASE_PREFIX: &str = "turn:";
+use crate::records::writing::{NewRecord, editing};
+use crate::types::{Key, Kind};
 
 /// A lease that this node holds.
 pub(crate) struct Lease {
@@ -238,11 +239,6 @@ impl<H: Host> Keyspace<H> {
         let taken = Instant::now();
         *self.inner.lease_creation_time.lock() = taken - renewed;
         Ok(Some(Lease { record, version, taken, renewed, expiry, has_waited, snapshot: None }))
-    }
-
-    /// How long the creation of a lease takes: a round trip or two.
-    pub(crate) fn lease_creation_time(&self) -> Duration {
-        *self.inner.lease_creation_time.lock()
     }
 
     fn usual_lease_time(&self) -> Duration {

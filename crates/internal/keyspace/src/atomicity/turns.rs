@@ -16,29 +16,20 @@ use session::{AttributeName, Edit, Time};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::Keyspace;
+use crate::Scope;
 use crate::atomicity::leases::Lease;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::outcomes::{Attempt, Deferred};
+use crate::host::sessions::KeyHash;
 use crate::limits::{LEASE_LINGER, LEASE_MS, LEASE_RENEWED_AFTER, QUIET_WAIT_CREATIONS};
-use crate::records::access::KeyHash;
-use crate::records::writing::Attempt;
-use crate::scope::command::Deferred;
-use crate::{Host, Key, Keyspace, Result, Scope};
+use crate::types::Key;
 
 /// The right to run one script, with the handle of that script. Dropping it lets the next one run.
 pub struct Turn<H: Host> {
     queue: OwnedMutexGuard<Queue<H>>,
     script: Keyspace<H>,
-}
-
-/// Which turns the commands of a handle take.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum TurnPolicy {
-    /// None: the commands are those of the node, of an operator or of a move.
-    #[default]
-    None,
-    /// A command whose reply can decide something takes the turn of its key.
-    EachCommand,
-    /// None: their script or transaction has taken turns, and further ones would break the order.
-    Held,
 }
 
 /// The queues of this node that are in use.

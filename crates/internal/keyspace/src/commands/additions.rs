@@ -6,17 +6,21 @@
 
 use tokio::time::{Instant, timeout_at};
 
+use crate::Keyspace;
 use crate::atomicity::claims::WithoutTurn;
-use crate::atomicity::turns::TurnPolicy;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
+use crate::host::sessions::KeyHash;
 use crate::layout::counters;
 use crate::layout::number::Number;
 use crate::layout::record::{VALUE, field_register, read_field, write_field};
 use crate::limits::{ADDITION_LOCKS, EXACT_ADDITIONS_MAX};
 use crate::meaning::entry::Entry;
-use crate::records::access::KeyHash;
 use crate::records::reading::Needs;
-use crate::records::writing::{Attempt, Restarts};
-use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+use crate::records::writing::Restarts;
+use crate::scope::command::TurnPolicy;
+use crate::types::{Condition, Expiry, Key, Kind};
 
 /// What is added. It decides which values count as numbers.
 #[derive(Clone, Copy)]

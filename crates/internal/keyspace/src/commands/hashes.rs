@@ -4,13 +4,17 @@ use std::collections::BTreeMap;
 
 use session::{AttributeName, Edit};
 
+use crate::Keyspace;
 use crate::atomicity::claims::WithoutTurn;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
 use crate::layout::counters::Counters;
 use crate::layout::record::{NEVER, Record, field_register, read_field, write_field};
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::meaning::entry::{Entry, Registers};
-use crate::records::writing::{Attempt, Restarts};
-use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
+use crate::records::writing::Restarts;
+use crate::types::{Key, Kind};
 
 /// What a register takes in a record, besides its name and its content.
 const REGISTER_BYTES: usize = 24;
@@ -136,23 +140,6 @@ impl<H: Host> Keyspace<H> {
             }
         }
         Ok(Attempt::Written)
-    }
-
-    /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
-    /// the write could expire early, and uncover the value that it has replaced.
-    pub(crate) async fn share_expiry(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
-        let expiry = entry.expiry();
-        if entry.kind() != Some(Kind::Hash) || self.expires_with_other_script(key, entry) {
-            return Ok(());
-        }
-        for record in &entry.live {
-            if record.expiry() != expiry
-                && let Some(edit) = record.write_expiry(expiry, entry.now)
-            {
-                Box::pin(self.edit(record, vec![edit])).await?;
-            }
-        }
-        Ok(())
     }
 
     /// Writes the fields that have counters in an older record to that record too. The same commit

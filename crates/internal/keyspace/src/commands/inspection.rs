@@ -5,9 +5,13 @@ use std::collections::BTreeMap;
 use session::{Slot, Time};
 use tokio::task::coop::consume_budget;
 
+use crate::Keyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::{RecordData, RecordId};
 use crate::layout::record::{self, NEVER, Record, Role};
-use crate::records::access::{RecordData, RecordId};
-use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
+use crate::limits::DATABASES;
+use crate::types::{Key, Kind};
 
 /// The keys of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

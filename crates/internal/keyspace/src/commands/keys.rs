@@ -1,15 +1,20 @@
-//! Commands for keys of any kind: expiry, deletion and renaming.
+//! Commands for keys of any kind: scanning, expiry, deletion and renaming.
 
-use session::{Edit, Time, VersionVector};
+use futures_util::future::try_join_all;
+use session::{Slot, VersionVector};
 
+use crate::Keyspace;
 use crate::atomicity::claims::WithoutTurn;
-use crate::commands::members as elements;
-use crate::layout::record::{self, NEVER, Record, Role, VALUE};
-use crate::limits::{COMMIT_TIMEOUT, FIELDS_AT_ONCE, FINAL_MS};
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::{Attempt, Creation};
+use crate::host::sessions::{DELETED, DISCARDED, RENAMED, RecordId};
+use crate::layout::record::{self, NEVER, Record, Role};
+use crate::limits::{COMMIT_TIMEOUT, FINAL_MS, SCAN_SLOTS_MAX};
+use crate::meaning::copy::copy;
 use crate::meaning::entry::Entry;
-use crate::records::access::{DELETED, DISCARDED, RENAMED, RecordId};
-use crate::records::writing::{Attempt, Creation, NewRecord, Restarts};
-use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, Ttl};
+use crate::records::writing::{NewRecord, Restarts};
+use crate::types::{Condition, ExpireIf, Expiry, Key, Kind, ScanPage, Ttl};
 
 /// Whether a deleted key has the marker that blocks writes to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +44,24 @@ impl<H: Host> Keyspace<H> {
                 Ttl::Expires { in_ms: end.since(entry.now), at_ms }
             }
         })
+    }
+
+    /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
+    pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
+        let mut next = u16::try_from(cursor).unwrap_or(u16::MAX).min(Slot::COUNT);
+        let mut keys = Vec::new();
+        let mut width = 1;
+        while next < Slot::COUNT && keys.len() < count.max(1) {
+            let slots = next..Slot::COUNT.min(next + width);
+            next = slots.end;
+            width = SCAN_SLOTS_MAX.min(2 * width);
+            let found =
+                try_join_all(slots.map(|slot| self.in_time(self.keys_in(database, slot)))).await?;
+            keys.extend(found.into_iter().flatten());
+            // On an owner, nothing else in this loop waits.
+            tokio::task::yield_now().await;
+        }
+        Ok(ScanPage { cursor: u64::from(next % Slot::COUNT), keys })
     }
 
     /// Deletes a key; false if it does not exist.
@@ -185,18 +208,6 @@ impl<H: Host> Keyspace<H> {
         Ok(attempt)
     }
 
-    /// Stores this expiry in all records of a key.
-    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
-        for record in &entry.live {
-            if let Some(edit) = record.write_expiry(expiry, entry.now)
-                && self.edit(record, vec![edit]).await? == Attempt::Conflict
-            {
-                return Ok(Attempt::Conflict);
-            }
-        }
-        Ok(Attempt::Written)
-    }
-
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         self.expect_expiry(key, NEVER);
@@ -248,21 +259,4 @@ impl Condition {
             Self::IfPresent => entry.exists(),
         }
     }
-}
-
-/// The edits that put the value of a key into new records: one list for each.
-pub(crate) fn copy(entry: &Entry, kind: Kind) -> Result<Vec<Vec<Edit>>> {
-    Ok(match kind {
-        Kind::String => {
-            vec![vec![Edit::SetRegister(VALUE, entry.string()?.unwrap_or_default().into())]]
-        }
-        Kind::Set | Kind::SortedSet => elements::parts(entry.elements()),
-        Kind::Hash => {
-            let registers = entry.registers()?;
-            let fields = registers.iter().filter_map(|(name, it)| record::read_field(name, it));
-            let edits: Vec<Edit> = fields.map(|it| record::write_field(it.0, it.1)).collect();
-            // A copy has no counters, so four times as many fields fit into one commit.
-            edits.chunks(4 * FIELDS_AT_ONCE).map(<[Edit]>::to_vec).collect()
-        }
-    })
 }

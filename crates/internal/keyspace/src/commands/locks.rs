@@ -8,10 +8,14 @@ use std::collections::BTreeMap;
 
 use session::Time;
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
+use crate::host::sessions::RecordId;
 use crate::meaning::entry::Entry;
-use crate::records::access::RecordId;
-use crate::records::writing::{Attempt, Restarts};
-use crate::{Condition, ExpireIf, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result};
+use crate::records::writing::Restarts;
+use crate::types::{Condition, ExpireIf, Expiry, Key, Kind};
 
 /// What follows the name of a shared lock in the name of its readers.
 const READERS_SUFFIX: &[u8] = b":__readers__";

@@ -1,32 +1,18 @@
-//! How sets and sorted sets store their elements. Each change sends the whole set of its record to
-//! the other nodes, so a large key is spread over many small records.
+//! The writes that sets and sorted sets share: inserting and removing elements.
 
 use protocol::limits::EDITS_MAX;
 use session::Edit;
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
+use crate::layout::elements::parts;
 use crate::layout::record::{self, MEMBERS, NEVER, Record, Role};
 use crate::limits::{PART_BYTES, SET_BYTES_MAX};
 use crate::meaning::entry::Entry;
-use crate::records::writing::{Attempt, NewRecord};
-use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result};
-
-/// The edits that insert these elements, in one list for each record.
-pub(crate) fn parts<'a>(elements: impl IntoIterator<Item = &'a [u8]>) -> Vec<Vec<Edit>> {
-    let mut parts: Vec<Vec<Edit>> = Vec::new();
-    let mut bytes = 0;
-    for element in elements {
-        let edit = Edit::Insert(MEMBERS, element.into());
-        bytes += edit.size_bytes();
-        match parts.last_mut().filter(|_| bytes <= PART_BYTES) {
-            Some(part) => part.push(edit),
-            None => {
-                bytes = edit.size_bytes();
-                parts.push(vec![edit]);
-            }
-        }
-    }
-    parts
-}
+use crate::records::writing::NewRecord;
+use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
     /// Fails if a key has no room for these elements.

@@ -5,10 +5,13 @@ use std::collections::BTreeSet;
 use session::Slot;
 use tokio::task::coop::consume_budget;
 
-use crate::limits::{FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
-use crate::records::access::DISCARDED;
+use crate::Keyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::DISCARDED;
+use crate::limits::{DATABASES, FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
 use crate::records::reading::Needs;
-use crate::{DATABASES, Host, Key, Keyspace, Kind, Result};
+use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
     /// The string of a key in this cluster. Unlike [`get`](Self::get), it does not wait for

@@ -7,13 +7,13 @@
 //! - `members`: the writes that sets and sorted sets share.
 //! - `migration` and `inspection`: for a move from or to a Redis, and for operators.
 
-pub(crate) mod additions;
-pub(crate) mod hashes;
+mod additions;
+mod hashes;
 pub(crate) mod inspection;
-pub(crate) mod keys;
+mod keys;
 pub(crate) mod locks;
-pub(crate) mod members;
-pub(crate) mod migration;
-pub(crate) mod sets;
+mod members;
+mod migration;
+mod sets;
 pub(crate) mod sorted_sets;
-pub(crate) mod strings;
+mod strings;

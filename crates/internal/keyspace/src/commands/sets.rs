@@ -2,11 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use crate::Keyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
 use crate::layout::record;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::{Attempt, Restarts};
-use crate::{Host, Key, Keyspace, Kind, Result};
+use crate::records::writing::Restarts;
+use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
     /// All members. Stores end the sessions of a user by them, so this fails rather than miss one.

@@ -4,20 +4,22 @@
 //! and the highest counts: stores use the time at which a session expires.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 
 use protocol::limits::EDITS_MAX;
 use session::Edit;
 
+use crate::Keyspace;
 use crate::atomicity::claims::WithoutTurn;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::outcomes::Attempt;
+use crate::layout::elements::{Scores, join, split};
 use crate::layout::record::{self, MEMBERS};
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::{Attempt, Restarts};
-use crate::{Condition, Host, Key, Keyspace, Kind, Result};
-
-/// A range of scores.
-pub(crate) type Scores = (Bound<f64>, Bound<f64>);
+use crate::records::writing::Restarts;
+use crate::types::{Condition, Key, Kind};
 
 /// When a member gets a score.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -248,14 +250,4 @@ fn scores_in_range(entry: &Entry, range: Scores) -> Result<BTreeMap<&[u8], f64>>
     }
     scores.retain(|_, score| range.contains(score));
     Ok(scores)
-}
-
-fn join(member: &[u8], score: f64) -> Vec<u8> {
-    // The addition turns -0 into 0, which sort as equals.
-    [member, &(score + 0.0).to_be_bytes()].concat()
-}
-
-pub(crate) fn split(element: &[u8]) -> (&[u8], f64) {
-    let parts = element.split_last_chunk();
-    parts.map_or((element, 0.0), |(member, score)| (member, f64::from_be_bytes(*score)))
 }

@@ -5,13 +5,18 @@ use std::time::Duration;
 use protocol::{Commit, is_past_provisional_expiry};
 use session::{Edit, Time};
 
+use crate::Keyspace;
 use crate::atomicity::claims::WithoutTurn;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::{Attempt, Creation};
+use crate::host::sessions::{DISCARDED, KeyHash, RecordData, RecordId};
 use crate::layout::counters::{self, Counters};
 use crate::layout::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
 use crate::meaning::entry::Entry;
-use crate::records::access::{DISCARDED, KeyHash, LocalRecords, RecordData, RecordId};
-use crate::records::writing::{Attempt, Creation, NewRecord, Restarts, editing};
-use crate::{Condition, Expiry, Host, Key, Keyspace, KeyspaceError, Kind, Result, SetOutcome};
+use crate::records::access::LocalRecords;
+use crate::records::writing::{NewRecord, Restarts, editing};
+use crate::types::{Condition, Expiry, Key, Kind, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
 

@@ -1,12 +1,22 @@
 //! What the keyspace needs from the node that it runs on.
+//!
+//! It is the lowest layer, and may use only `limits`, `error` and `types`, as every layer may.
+//!
+//! - `sessions`: maps keys and records onto the users and sessions of that node.
+//! - `outcomes`: how a write can end.
+
+pub(crate) mod outcomes;
+pub(crate) mod sessions;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
 use session::{Edit, Incarnation, SessionKey, SessionLimits, Time, UserName};
 use tokio::sync::broadcast::Receiver;
 
-use crate::{Message, Result, WeakKeyspace};
+use crate::WeakKeyspace;
+use crate::error::Result;
 
 /// A handle of a running node, which stores and replicates sessions. `replica` implements it.
 pub trait Host: Clone + Send + Sync + 'static {
@@ -106,4 +116,13 @@ pub struct NewSession<'a> {
     pub edits: &'a [Edit],
     /// The owners for which its creation waits.
     pub level: Ack,
+}
+
+/// A published message, or an event of a key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Its channel.
+    pub channel: Bytes,
+    /// Its content.
+    pub payload: Bytes,
 }

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use session::{AttributeKind, AttributeName, AttributeValue, Edit};
 use sha2::{Digest as _, Sha256};
 
+use crate::host::sessions::RecordData;
 use crate::layout::number::{Number, UNITS};
 use crate::layout::record::{self, Record};
-use crate::records::access::RecordData;
 
 /// The first counter of a string. Every addition writes the first counter.
 const OF_STRING: AttributeName = AttributeName::from_static("n0v");

@@ -21,10 +21,11 @@ use session::{
 };
 use sha2::{Digest as _, Sha256};
 
+use crate::host::Host;
+use crate::host::sessions::{RecordData, RecordId};
+use crate::layout::snapshot::SharedSnapshot;
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
-use crate::records::access::{RecordData, RecordId};
-use crate::records::snapshots::SharedSnapshot;
-use crate::{Key, Kind};
+use crate::types::{Expiry, Key, Kind};
 
 /// The expiry of a key that has none.
 pub(crate) const NEVER: Time = Time(u64::MAX);
@@ -32,6 +33,9 @@ pub(crate) const NEVER: Time = Time(u64::MAX);
 pub(crate) const VALUE: AttributeName = AttributeName::from_static("v");
 pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
+
+/// How the name of a lease begins. The hash of its key follows.
+pub(crate) const LEASE_PREFIX: &str = "turn:";
 
 const NAMESPACE_PREFIX: &str = "resp.";
 
@@ -87,6 +91,18 @@ impl<'a> Key<'a> {
         let namespace = str::from_utf8(data.attributes.register(NAMESPACE)?).ok()?;
         let database = namespace.strip_prefix(NAMESPACE_PREFIX)?.parse().ok()?;
         Some(Self { database, name: identity(data)?.1 })
+    }
+}
+
+impl Expiry {
+    /// The time that it names for a key that would expire at `before`.
+    pub(crate) fn resolve(self, before: Time, now: Time, host: &impl Host) -> Time {
+        match self {
+            Self::Never => NEVER,
+            Self::Keep => before,
+            Self::InMs(ms) => Time(now.0.saturating_add_signed(ms)),
+            Self::AtMs(ms) => Time(ms.saturating_sub(host.wall_jump_ms()).try_into().unwrap_or(0)),
+        }
     }
 }
 

@@ -35,10 +35,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use session::{AttributeName, Edit, Time};
 
+use crate::error::{KeyspaceError, Result};
 use crate::layout::counters::{self, Counters};
 use crate::layout::record::{self, NEVER, Record, Role, VALUE};
 use crate::limits::{CREATED_TOGETHER_MS, EMPTY_REUSED_MS};
-use crate::{KeyspaceError, Kind, Result};
+use crate::types::Kind;
 
 /// The contents of the registers of a hash. They are borrowed, so that a command for one field does
 /// not pay for the size of the other fields.

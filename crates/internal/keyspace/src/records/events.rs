@@ -2,20 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use tokio::sync::broadcast::Receiver;
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::{Host, Message};
 use crate::limits::MESSAGE_EXTRA_BYTES;
-use crate::{Host, Key, Keyspace, KeyspaceError, Result};
-
-/// A published message, or an event of a key.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Message {
-    /// Its channel.
-    pub channel: Bytes,
-    /// Its content.
-    pub payload: Bytes,
-}
+use crate::types::Key;
 
 impl<H: Host> Keyspace<H> {
     /// Sends a message to every member, including this one, at most once. One that is too large

@@ -1,9 +1,10 @@
 //! Tells the node which keys are in use, for `resp.maxmemory_policy`. It sees writes by itself.
 
+use crate::Keyspace;
+use crate::host::Host;
+use crate::host::sessions::RecordData;
 use crate::meaning::entry::Entry;
-use crate::records::access::RecordData;
 use crate::records::writing::editing;
-use crate::{Host, Keyspace};
 
 impl<H: Host> Keyspace<H> {
     /// True if a read of this record must be noted. That happens at most once a minute.

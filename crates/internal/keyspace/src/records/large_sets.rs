@@ -11,12 +11,15 @@ use parking_lot::Mutex;
 use session::{Time, Timestamp, VersionVector};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::commands::sorted_sets::{Scores, split};
+use crate::Keyspace;
+use crate::host::Host;
+use crate::host::sessions::{KeyHash, RecordData, RecordId};
+use crate::layout::elements::{Scores, split};
 use crate::layout::record::{self, Record, Role};
 use crate::limits::{PART_BYTES, SEARCHED_MEMBERS_MAX, SMALL_SET_RECORDS_MAX};
 use crate::meaning::entry::Entry;
-use crate::records::access::{KeyHash, LocalRecords, RecordData, RecordId};
-use crate::{Host, Key, Keyspace, Kind};
+use crate::records::access::LocalRecords;
+use crate::types::{Key, Kind};
 
 /// The summaries of the large sets that this node has used lately. They take about 5 bytes for each
 /// member.

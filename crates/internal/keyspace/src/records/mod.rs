@@ -12,12 +12,12 @@
 //! - `sweep` and `upgrade`: end and replace records in the background.
 
 pub(crate) mod access;
-pub(crate) mod events;
-pub(crate) mod eviction;
+mod events;
+mod eviction;
 pub(crate) mod large_sets;
-pub(crate) mod own_writes;
+mod own_writes;
 pub(crate) mod reading;
 pub(crate) mod snapshots;
 pub(crate) mod sweep;
-pub(crate) mod upgrade;
+mod upgrade;
 pub(crate) mod writing;

@@ -4,18 +4,15 @@
 //! would then miss a field that it has written, or leave a provisional expiry on its key. Edits to a
 //! snapshot are not noted, and never change such an expiry.
 
-use std::collections::BTreeMap;
-
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
-use session::VersionVector;
 
+use crate::Keyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::{KeyHash, RecordId};
 use crate::layout::record::Record;
-use crate::records::access::{KeyHash, RecordId};
-use crate::{Host, Keyspace, Result};
-
-/// The database of each record that a batch has written, and its version after that write.
-pub(crate) type OwnWrites = BTreeMap<RecordId, (u8, VersionVector)>;
+use crate::scope::provisional::OwnWrites;
 
 impl<H: Host> Keyspace<H> {
     pub(crate) fn note_write(&self, database: u8, id: RecordId, outcome: &CommitOutcome) {

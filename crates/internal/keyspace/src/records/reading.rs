@@ -4,24 +4,19 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use futures_util::FutureExt as _;
-use futures_util::future::try_join_all;
 use protocol::is_past_provisional_expiry;
-use session::{Slot, Time};
+use session::Time;
 use tokio::time::{sleep, timeout, timeout_at};
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::sessions::{KeyHash, RecordData, RecordId, record_ids_of_slot};
 use crate::layout::record::{self, Record};
-use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN, SCAN_SLOTS_MAX};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN};
 use crate::meaning::entry::Entry;
-use crate::records::access::{KeyHash, LocalRecords, RecordData, RecordId, record_ids_of_slot};
-use crate::{Host, Key, Keyspace, KeyspaceError, Kind, Result, ScanPage};
-
-/// Records, and whether a process outside of the cluster may hold more.
-pub(crate) struct FoundRecords {
-    pub(crate) records: Vec<Record>,
-    pub(crate) may_lack: bool,
-    /// When this node has read its own records, or has asked others for them.
-    pub(crate) asked: Time,
-}
+use crate::records::access::{FoundRecords, LocalRecords};
+use crate::types::{Key, Kind};
 
 /// The state of a key in this cluster.
 pub(crate) struct Lookup {
@@ -84,25 +79,7 @@ impl FoundRecords {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// The keys of whole slots from the slot `cursor` on, until there are at least `count`.
-    pub async fn scan(&self, database: u8, cursor: u64, count: usize) -> Result<ScanPage> {
-        let mut next = u16::try_from(cursor).unwrap_or(u16::MAX).min(Slot::COUNT);
-        let mut keys = Vec::new();
-        let mut width = 1;
-        while next < Slot::COUNT && keys.len() < count.max(1) {
-            let slots = next..Slot::COUNT.min(next + width);
-            next = slots.end;
-            width = SCAN_SLOTS_MAX.min(2 * width);
-            let found =
-                try_join_all(slots.map(|slot| self.in_time(self.keys_in(database, slot)))).await?;
-            keys.extend(found.into_iter().flatten());
-            // On an owner, nothing else in this loop waits.
-            tokio::task::yield_now().await;
-        }
-        Ok(ScanPage { cursor: u64::from(next % Slot::COUNT), keys })
-    }
-
-    async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
+    pub(crate) async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
         let namespace = record::namespace(database);
         let found = loop {
             self.require_majority(*record_ids_of_slot(slot).start())?;
@@ -161,7 +138,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Gives up on a read before the client does. Every command begins with a read, so the write of
     /// a client that has moved on does not begin late.
-    async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
         timeout(self.inner.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
     }
 

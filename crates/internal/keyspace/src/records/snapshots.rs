@@ -1,7 +1,7 @@
 //! Lets a node without a copy run the waiting commands of a busy key without a round trip for each.
 //!
 //! The holder of the lease fetches the key once. This *snapshot* serves the commands that arrived
-//! before the fetch: any write that it lacks is concurrent with them. Their [deferred](crate::scope::command)
+//! before the fetch: any write that it lacks is concurrent with them. Their [deferred](Keyspace::may_defer)
 //! edits change the snapshot at once, and reach an owner as a group commit. Forwarded commits can
 //! overtake each other, so each record has only one on its way.
 
@@ -13,70 +13,23 @@ use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use protocol::CommitOutcome;
 use session::reserved::EXPIRES_AT;
-use session::{DeltaBody, Edit, HybridTime, Incarnation, SKEW_MS_MAX, Time, Timestamp};
+use session::{DeltaBody, Edit, Incarnation, SKEW_MS_MAX, Time, Timestamp};
 use tokio::time::{Instant, sleep};
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::{Attempt, Deferred, refusal};
+use crate::host::sessions::{KeyHash, RecordId};
 use crate::layout::record::Record;
-use crate::limits::{FULL_REMEMBERED_FOR, GROUP_BYTES_MAX, GROUP_DELAY_DIVISOR};
+use crate::layout::snapshot::{Draft, SharedSnapshot, Snapshot};
+use crate::limits::{FULL_REMEMBERED_FOR, GROUP_DELAY_DIVISOR};
 use crate::meaning::entry::Entry;
-use crate::records::access::{KeyHash, RecordId, refusal};
-use crate::records::writing::{Attempt, editing};
-use crate::scope::command::Deferred;
-use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+use crate::records::writing::editing;
+use crate::types::Key;
 
 /// The latest snapshot of each key. It lives as long as its lease, its readers and its commits.
 pub(crate) type Snapshots = RwLock<BTreeMap<RecordId, Weak<Mutex<Snapshot>>>>;
-
-pub(crate) type SharedSnapshot = Arc<Mutex<Snapshot>>;
-
-#[derive(Debug, Default)]
-pub(crate) struct Snapshot {
-    /// It serves the commands that have arrived before this time. `None` once it is closed.
-    serves_before: Option<Instant>,
-    /// Locked while the fetch is under way.
-    fetch: Arc<tokio::sync::RwLock<()>>,
-    is_fetched: bool,
-    drafts: BTreeMap<RecordId, Draft>,
-    /// Orders the edits until an owner stamps them.
-    clock: HybridTime,
-}
-
-#[derive(Debug)]
-struct Draft {
-    /// The record with all edits, but with the last version that an owner has reported.
-    record: Record,
-    /// The edits of the next commit.
-    unsent: Vec<Edit>,
-    /// The outcome of the last commit. It fails if an earlier commit has failed.
-    last: Option<Deferred>,
-}
-
-impl Draft {
-    fn has_room_for(&self, edits: &[Edit]) -> bool {
-        self.unsent.iter().chain(edits).map(Edit::size_bytes).sum::<usize>() <= GROUP_BYTES_MAX
-    }
-}
-
-impl Snapshot {
-    // Rule snapshot-serves-earlier (Q5).
-    fn serves(&self, arrived: Instant) -> bool {
-        self.is_fetched && self.serves_before.is_some_and(|time| arrived < time)
-    }
-
-    /// A command that has arrived then knows a later state, which the next commands of its connection
-    /// must see too.
-    fn close_from(&mut self, arrived: Instant) {
-        self.serves_before = self.serves_before.min(Some(arrived));
-    }
-
-    fn commits(&self) -> Vec<Deferred> {
-        self.drafts.values().filter_map(|draft| draft.last.clone()).collect()
-    }
-
-    fn draft(&mut self, id: RecordId) -> &mut Draft {
-        self.drafts.get_mut(&id).expect("a snapshot keeps its records")
-    }
-}
 
 impl<H: Host> Keyspace<H> {
     pub(crate) fn snapshot(&self, hash: &KeyHash) -> Option<SharedSnapshot> {

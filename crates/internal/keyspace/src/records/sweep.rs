@@ -8,16 +8,19 @@ use futures_util::StreamExt as _;
 use session::{SKEW_MS_MAX, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
-use crate::layout::record;
-use crate::layout::record::Record;
+use crate::Keyspace;
+use crate::WeakKeyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::{EXPIRED, RecordData};
+use crate::layout::record::{self, Record};
 use crate::limits::{
     EMPTY_REUSED_MS, LEASE_RENEWED_AFTER, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS,
     THOROUGH_SWEEP_EVERY,
 };
-use crate::records::access::{EXPIRED, RecordData};
 use crate::records::reading::{Lookup, Needs};
 use crate::records::upgrade;
-use crate::{Host, Key, Keyspace, Result, WeakKeyspace};
+use crate::types::Key;
 
 /// Sweeps until the keyspace is dropped or the node stops.
 pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {

@@ -6,14 +6,17 @@
 
 use session::{Edit, Time};
 
-use crate::commands::keys::copy;
-use crate::commands::members as elements;
+use crate::Keyspace;
+use crate::error::Result;
+use crate::host::Host;
+use crate::host::sessions::{DISCARDED, RecordData};
+use crate::layout::elements;
 use crate::layout::record::{self, PREDECESSOR, Record, Role};
 use crate::limits::MOVED_BEFORE_MS;
+use crate::meaning::copy::copy;
 use crate::meaning::entry::Entry;
-use crate::records::access::{DISCARDED, RecordData};
 use crate::records::writing::NewRecord;
-use crate::{Host, Key, Keyspace, Kind, Result};
+use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
     /// Moves the content of records whose life ends before their key expires. A write in the

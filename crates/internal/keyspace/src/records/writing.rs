@@ -2,22 +2,27 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::reserved::SOLE;
 use session::{AttributeName, Edit, EndReason, SKEW_MS_MAX, Time, VersionVector};
 use tokio::time::Instant;
 
-use crate::atomicity::leases::LEASE_PREFIX;
-use crate::layout::record::{Record, Role};
+use crate::Keyspace;
+use crate::count;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::{Attempt, Creation, adds};
+use crate::host::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
+use crate::layout::record::{LEASE_PREFIX, Record, Role};
 use crate::limits::{
-    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, MARKER_SPREADS_MS,
-    NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
+    COMMIT_TIMEOUT, DATABASES, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL,
+    MARKER_SPREADS_MS, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
 };
 use crate::meaning::entry::Entry;
-use crate::records::access::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
 use crate::records::reading::Needs;
-use crate::{DATABASES, Host, Key, Keyspace, KeyspaceError, Kind, Result, count};
+use crate::types::{Key, Kind};
 
 /// The pauses of a command that starts again because one of its records has ended.
 pub(crate) struct Restarts(Duration);
@@ -43,23 +48,6 @@ pub(crate) struct NewRecord<'a> {
     pub(crate) role: Role,
     pub(crate) expiry: Time,
     pub(crate) content: Vec<Edit>,
-}
-
-/// How the creation of a record has ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Creation {
-    /// The id and the version of the new record.
-    Done(RecordId, VersionVector),
-    /// The record was to be the only one of its key, and another record was first.
-    AlreadyExists,
-}
-
-/// How a write has ended that relies on an earlier read of its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Attempt {
-    Written,
-    /// Since that read, another command has ended the record, or created a key that must be absent.
-    Conflict,
 }
 
 impl NewRecord<'_> {
@@ -239,6 +227,20 @@ impl<H: Host> Keyspace<H> {
         self.commit_to(record, editing(record, edits)).await
     }
 
+    /// Makes only one attempt, because a second one could overtake the next command.
+    async fn defer(&self, record: &Record, commit: Commit) -> Result<Attempt> {
+        let keys = self.plain();
+        let mut edit = async move { keys.commit_once(commit).await }.boxed();
+        if let Some(attempt) = (&mut edit).now_or_never() {
+            return attempt;
+        }
+        match &self.scope.command {
+            Some(command) if self.executes(record) => command.deferred().push(edit.shared()),
+            Some(_) | None => return edit.await,
+        }
+        Ok(Attempt::Written)
+    }
+
     /// Like [`commit_edits`](Self::commit_edits), and the next reads of a batch find the edits.
     pub(crate) async fn commit_to(&self, record: &Record, commit: Commit) -> Result<Attempt> {
         let adds = adds(&commit.edits);
@@ -310,6 +312,35 @@ impl<H: Host> Keyspace<H> {
             content.insert(0, edit);
         }
         self.edit(record, content).await
+    }
+
+    /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
+    /// the write could expire early, and uncover the value that it has replaced.
+    pub(crate) async fn share_expiry(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        let expiry = entry.expiry();
+        if entry.kind() != Some(Kind::Hash) || self.expires_with_other_script(key, entry) {
+            return Ok(());
+        }
+        for record in &entry.live {
+            if record.expiry() != expiry
+                && let Some(edit) = record.write_expiry(expiry, entry.now)
+            {
+                Box::pin(self.edit(record, vec![edit])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores this expiry in all records of a key.
+    pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
+        for record in &entry.live {
+            if let Some(edit) = record.write_expiry(expiry, entry.now)
+                && self.edit(record, vec![edit]).await? == Attempt::Conflict
+            {
+                return Ok(Attempt::Conflict);
+            }
+        }
+        Ok(Attempt::Written)
     }
 
     /// Ends a record. Only a renaming conflicts with an earlier end.
@@ -394,11 +425,6 @@ const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Comm
         edits: Vec::new(),
         level: Ack::All,
     }
-}
-
-/// True if these edits would count twice if they were repeated.
-pub(crate) fn adds(edits: &[Edit]) -> bool {
-    edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
 }
 
 /// An owner would take larger edits for a violation of the protocol.

@@ -6,22 +6,32 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::{ClockState, Commit};
+use protocol::ClockState;
 use session::reserved::EXPIRES_AT;
 use session::{Edit, SKEW_MS_MAX};
 use tokio::time::Instant;
 
-use crate::atomicity::turns::TurnPolicy;
+use crate::Keyspace;
+use crate::Scope;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::outcomes::Deferred;
+use crate::host::sessions::KeyHash;
 use crate::layout::record::{self, Record, Role};
-use crate::records::access::KeyHash;
-use crate::records::writing::Attempt;
-use crate::{Host, Keyspace, KeyspaceError, Kind, Result, Scope};
+use crate::types::Kind;
 
-/// The outcome of an edit that is on its way to the other owners.
-pub(crate) type Deferred = Shared<BoxFuture<'static, Result<Attempt>>>;
+/// Which turns the commands of a handle take.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum TurnPolicy {
+    /// None: the commands are those of the node, of an operator or of a move.
+    #[default]
+    None,
+    /// A command whose reply can decide something takes the turn of its key.
+    EachCommand,
+    /// None: their script or transaction has taken turns, and further ones would break the order.
+    Held,
+}
 
 /// What the steps of one command, script or transaction share.
 #[derive(Default)]
@@ -113,20 +123,6 @@ impl<H: Host> Keyspace<H> {
         command.may_defer && is_safe && record::is_lasting(&record.data)
     }
 
-    /// Makes only one attempt, because a second one could overtake the next command.
-    pub(crate) async fn defer(&self, record: &Record, commit: Commit) -> Result<Attempt> {
-        let keys = self.plain();
-        let mut edit = async move { keys.commit_once(commit).await }.boxed();
-        if let Some(attempt) = (&mut edit).now_or_never() {
-            return attempt;
-        }
-        match &self.scope.command {
-            Some(command) if self.executes(record) => command.deferred().push(edit.shared()),
-            Some(_) | None => return edit.await,
-        }
-        Ok(Attempt::Written)
-    }
-
     /// True if this node applies or refuses an edit of the record at once.
     // Rule owners-write (N2).
     pub(crate) fn executes(&self, record: &Record) -> bool {
@@ -140,6 +136,8 @@ impl<H: Host> Keyspace<H> {
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};
+
+    use futures_util::FutureExt as _;
 
     use super::*;
     use crate::Key;

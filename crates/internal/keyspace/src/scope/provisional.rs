@@ -16,19 +16,23 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use parking_lot::MutexGuard;
-use session::{Edit, SKEW_MS_MAX, Time};
+use session::{Edit, SKEW_MS_MAX, Time, VersionVector};
 
+use crate::Keyspace;
+use crate::error::{KeyspaceError, Result};
+use crate::host::Host;
+use crate::host::sessions::RecordId;
 use crate::layout::record::{self, NEVER, Record};
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER};
 use crate::meaning::entry::Entry;
-use crate::records::own_writes::OwnWrites;
-use crate::records::reading::Needs;
-use crate::{Host, Key, Keyspace, KeyspaceError, Result};
+use crate::types::Key;
 
 /// A database and a name.
-type Name = (u8, Vec<u8>);
+pub(crate) type Name = (u8, Vec<u8>);
+
+/// The database of each record that a batch has written, and its version after that write.
+pub(crate) type OwnWrites = BTreeMap<RecordId, (u8, VersionVector)>;
 
 /// The provisional expiries of one script or transaction.
 #[derive(Default)]
@@ -39,17 +43,17 @@ pub(crate) struct Provisional {
     planned: BTreeMap<Name, Time>,
     /// An entry counts only while its key has exactly this expiry. So the entry does no harm if its
     /// write has failed, or if another command has set an expiry since.
-    given: BTreeMap<Name, GivenExpiry>,
+    pub(crate) given: BTreeMap<Name, GivenExpiry>,
     /// The expiries that the batch has last read or tried to write, unless it has removed the key.
     expected: BTreeMap<Name, Time>,
     pub(crate) own_writes: OwnWrites,
 }
 
 #[derive(Clone, Copy)]
-struct GivenExpiry {
-    time: Time,
+pub(crate) struct GivenExpiry {
+    pub(crate) time: Time,
     /// True if the batch has created the key.
-    is_new_key: bool,
+    pub(crate) is_new_key: bool,
 }
 
 impl Provisional {
@@ -182,50 +186,9 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Moves the provisional expiries of a script to `until`, if that is due.
-    pub(crate) async fn prolong_provisional(&self, until: Time) -> Result<()> {
-        if !self.advance_provisional(until) {
-            return Ok(());
-        }
-        let given = self.given_expiries();
-        let mut writes = Vec::new();
-        for (name, given) in &given {
-            if given.time < until {
-                writes.push(self.prolong_one(key_of(name), *given, until));
-            }
-        }
-        join_all(writes).await.into_iter().collect()
-    }
-
-    /// Removes the provisional expiries of a script. `outer` may plan an expiry of its own.
-    pub(crate) async fn remove_provisional(&self, outer: &Self) -> Result<()> {
-        let given = self.given_expiries();
-        let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
-        join_all(writes).await.into_iter().collect()
-    }
-
-    /// Ends the new keys that have a provisional expiry. If that fails, they expire.
-    pub(crate) async fn discard_provisional(&self) {
-        let given = self.given_expiries();
-        let mut reads = Vec::new();
-        for (name, given) in &given {
-            if given.is_new_key {
-                reads.push(self.provisional_part(key_of(name), *given));
-            }
-        }
-        for entry in join_all(reads).await.into_iter().flatten() {
-            for record in &entry.live {
-                // Another client may have begun the key anew in an empty record.
-                if !record::is_empty(&record.data, record.role) {
-                    self.start_ending(record);
-                }
-            }
-        }
-    }
-
     /// Returns true if the new keys of a script had less time left than a lease before its renewal.
     /// Further new keys then expire at `until`.
-    fn advance_provisional(&self, until: Time) -> bool {
+    pub(crate) fn advance_provisional(&self, until: Time) -> bool {
         let due =
             self.host().cluster_time().plus(LEASE_MS - LEASE_RENEWED_AFTER.as_millis() as u64);
         let Some(mut provisional) = self.provisional() else { return false };
@@ -236,49 +199,16 @@ impl<H: Host> Keyspace<H> {
         is_due
     }
 
-    async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
-        let entry = self.provisional_part(key, given).await?;
-        self.write_expiry_time(&entry, until).await?;
-        let in_time = self.forget_provisional(key);
-        if entry.exists()
-            && let Some(mut provisional) = self.provisional()
-        {
-            provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
-        }
-        in_time
-    }
-
-    async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
-        let entry = self.provisional_part(key, given).await?;
-        if entry.exists() {
-            self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
-        }
-        self.check_replaced_in_time(given)
-    }
-
-    /// The records of a key that still have this provisional expiry. Fails if that time has passed,
-    /// which the stopped clock of the script does not show.
-    async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
-        let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
-        if given.time <= self.host().cluster_time() {
-            return Err(KeyspaceError::Unavailable);
-        }
-        // A write of another client may be on its way to an empty record.
-        entry.live.append(&mut entry.empty);
-        entry.live.retain(|record| record.expiry() == given.time);
-        Ok(entry)
-    }
-
     /// Call it when the owners have the expiry that replaces `given`. Fails if the clock of any node
     /// may have reached `given`: that node may have ended the key, and an end wins over each edit.
-    fn check_replaced_in_time(&self, given: GivenExpiry) -> Result<()> {
+    pub(crate) fn check_replaced_in_time(&self, given: GivenExpiry) -> Result<()> {
         if given.time <= self.host().cluster_time().plus(SKEW_MS_MAX) {
             return Err(KeyspaceError::Unavailable);
         }
         Ok(())
     }
 
-    fn given_expiries(&self) -> BTreeMap<Name, GivenExpiry> {
+    pub(crate) fn given_expiries(&self) -> BTreeMap<Name, GivenExpiry> {
         self.provisional().map(|provisional| provisional.given.clone()).unwrap_or_default()
     }
 
@@ -288,11 +218,11 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
-fn name_of(key: Key<'_>) -> Name {
+pub(crate) fn name_of(key: Key<'_>) -> Name {
     (key.database, key.name.to_vec())
 }
 
-fn key_of((database, name): &Name) -> Key<'_> {
+pub(crate) fn key_of((database, name): &Name) -> Key<'_> {
     Key { database: *database, name }
 }
 

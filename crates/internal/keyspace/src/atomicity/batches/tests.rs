@@ -9,10 +9,10 @@ use protocol::RangePage;
 use session::SKEW_MS_MAX;
 
 use super::*;
+use crate::host::outcomes::Attempt;
 use crate::layout::record::{NEVER, write_field};
 use crate::limits::PART_BYTES;
 use crate::meaning::entry::Entry;
-use crate::records::writing::Attempt;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, KeyspaceError, Kind, ScoreIf, Ttl};
 

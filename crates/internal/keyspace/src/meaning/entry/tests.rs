@@ -8,9 +8,9 @@ use session::{
 
 use super::*;
 use crate::Key;
+use crate::host::sessions::KeyHash;
 use crate::layout::record::{MEMBERS, read_field, write_field};
 use crate::limits::{EXPIRY_FOLLOWS_MS, FINAL_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
-use crate::records::access::KeyHash;
 
 const KEY: Key<'_> = Key { database: 3, name: b"session:1" };
 

@@ -5,7 +5,7 @@ use protocol::{Store, codec};
 use session::Delta;
 
 use super::*;
-use crate::commands::members as elements;
+use crate::layout::elements;
 use crate::records::writing::NewRecord;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{ExpireIf, Expiry, KeyspaceError, ScoreIf, Ttl};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 
+use crate::host::sessions::KeyHash;
 use crate::limits::LEASE_MS;
-use crate::records::access::KeyHash;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, Ttl};
 

@@ -45,7 +45,7 @@ impl Nodes {
     async fn queued_script(&self) -> (Keyspace, Turns<TestHost>) {
         let mut script = self.queued();
         let turns = script.take_turns(&[KEY]).await.unwrap();
-        script.scope.turns = crate::atomicity::turns::TurnPolicy::Held;
+        script.scope.turns = crate::scope::command::TurnPolicy::Held;
         (script, turns)
     }
 }
