@@ -2,11 +2,12 @@
 //! replicated sessions on a [`Host`]. Not a stable API.
 //!
 //! The value of a key is in *records*: usually one, but several in a large set, or after two nodes
-//! have created the key at once.
-//! Clients have no tokens, so every write waits for all owners.
+//! have created the key at once. An *owner* is a node that keeps a copy of them. A Redis client
+//! carries no token that names its last write, so every write waits for all owners.
 //!
-//! A read is ready at its first poll on an owner. Poll a write to its end: some have several steps.
-//! Rare steps are boxed, because every command allocates and moves its whole future.
+//! On an owner, a read is ready at its first poll. Poll a write to its end, because some writes
+//! have several steps. Rare steps are boxed, because every command allocates and moves its whole
+//! future.
 //!
 //! Each layer is a folder. It may use [`Keyspace`] and the layers below it; `cargo x tidy` checks
 //! the imports.
@@ -73,12 +74,13 @@ struct Scope {
     turns: scope::command::TurnPolicy,
     /// See [`Keyspace::taking_over_if`].
     takes_over: bool,
-    /// True if a new lease need only reach its first owner, with which it may be lost.
+    /// True if a new lease waits only for its first owner. A crash of that owner may lose the
+    /// lease.
     skips_backups: bool,
-    /// True while it takes the turns of several keys.
+    /// True while the handle takes the turns of several keys.
     has_several_keys: bool,
     command: Option<Arc<scope::command::CommandState>>,
-    /// Only the handle of a [`Batch`] has it.
+    /// `None` unless this is the handle of a [`Batch`].
     provisional: Option<Arc<parking_lot::Mutex<scope::provisional::Provisional>>>,
 }
 
@@ -90,7 +92,8 @@ struct Inner<H: Host> {
     host: H,
     settings: Settings,
     is_final: Box<NameFilter>,
-    /// An addition holds one of these, chosen by its key, from its read until its acknowledgements.
+    /// Locks for additions, chosen by key. An addition holds its lock from its read until the
+    /// owners have acknowledged its write.
     additions: Vec<Mutex<()>>,
     queues: atomicity::turns::Queues<H>,
     snapshots: records::snapshots::Snapshots,
@@ -110,7 +113,8 @@ type NameFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
 /// Counts since the start of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceCounts {
-    /// Writes that succeeded without an owner, which may have served old data afterwards.
+    /// Writes that succeeded although an owner did not answer. That owner may have served old data
+    /// afterwards.
     pub writes_missing_an_owner: u64,
     /// Writes to a final name after its deletion.
     pub writes_dropped_as_final: u64,
@@ -181,7 +185,7 @@ impl<H: Host> Keyspace<H> {
         &self.inner.host
     }
 
-    /// How long the creation of a lease takes: a round trip or two.
+    /// How long this node's last lease took to create: a round trip or two.
     fn lease_creation_time(&self) -> Duration {
         *self.inner.lease_creation_time.lock()
     }

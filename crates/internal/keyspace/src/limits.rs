@@ -16,7 +16,7 @@ const _: () = assert!(DATABASES == 16, "`session::reserved::PORT_NAMESPACE` name
 /// Length of a name in bytes. Session stores use about a hundred.
 pub const NAME_BYTES_MAX: usize = 1_024;
 
-/// Fields of a hash. The other attributes of a record are for its own use.
+/// Fields of a hash. A record needs its remaining attributes for the name, the expiry and the like.
 pub(crate) const FIELDS_MAX: usize = 8_000;
 
 /// Fields that one commit writes or removes. Each may take three more edits, for its counters.
@@ -29,31 +29,31 @@ pub(crate) const PART_BYTES: usize = 16 << 10;
 /// Bytes of all records of a set or sorted set: about 200,000 session ids. Some commands read all.
 pub(crate) const SET_BYTES_MAX: usize = 16 << 20;
 
-/// A command reads all records of a set that has at most this many. That costs less than a change of
-/// one record, so such a set needs no summaries.
+/// A set with at most this many records gets no summaries. Reading all its records costs less than
+/// changing one.
 pub(crate) const SMALL_SET_RECORDS_MAX: usize = 8;
 
-/// Members that one command looks up in the summaries of a large set. For more, it would have to read
-/// most records anyway.
+/// Members that one command looks up in the summaries of a large set. A command with more members
+/// would read most records anyway.
 pub(crate) const SEARCHED_MEMBERS_MAX: usize = 500;
 
 /// Locks for additions. Keys that share a lock wait for each other, so there are many locks.
 pub(crate) const ADDITION_LOCKS: usize = 1_024;
 
-/// A record that is not lasting hands its content on this many milliseconds before its life ends.
-/// Most keys have expired by then, and a week outlasts any outage.
+/// The sweep copies a record that is not lasting this many milliseconds before its life ends. Most
+/// keys have expired by then, and a week outlasts any outage.
 pub(crate) const MOVED_BEFORE_MS: u64 = 7 * DAY_MS;
 
 /// Life of a record of a set that is not lasting, in milliseconds. The sweep ends it before its
 /// hard deadline.
 pub(crate) const SET_LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - MINUTE_MS;
 
-/// Life of any other record that is not lasting, in milliseconds. An index outlives the keys that
-/// it names.
+/// Life of any other record that is not lasting, in milliseconds. It is shorter, so that a set
+/// outlives the keys that it indexes.
 pub(crate) const LIFE_MS: u64 = ABSOLUTE_TIMEOUT_MS_MAX - DAY_MS;
 
-/// At this age in milliseconds, a record that is not lasting takes no new string and no new member:
-/// they go to a new record, which has its whole life ahead.
+/// From this age in milliseconds, a record that is not lasting takes no new string or member. They
+/// go to a new record, which has its whole life ahead.
 pub(crate) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
 
 /// How long writes to a final name are dropped after its deletion, in milliseconds. No request
@@ -64,16 +64,16 @@ pub(crate) const FINAL_MS: u64 = 10 * MINUTE_MS;
 /// a write waits for a silent owner, plus the difference of two clocks.
 pub(crate) const MARKER_SPREADS_MS: u64 = 1_000;
 
-/// A record without content is used again for this many milliseconds after its last write, and
-/// ended after twice as long. So its end meets no addition that is still on its way.
+/// Writes reuse an empty record for this many milliseconds after its last write. The sweep waits
+/// twice as long before it ends the record, so that no addition is still on its way.
 pub(crate) const EMPTY_REUSED_MS: u64 = 30_000;
 
 /// Two records of a hash that are created within this many milliseconds count as concurrent: their
 /// creators may have missed each other for a few round trips, and their clocks differ.
 pub(crate) const CREATED_TOGETHER_MS: u64 = 1_000;
 
-/// A record without an expiry is taken to be waiting for one for this many milliseconds after its
-/// creation. Stores write a hash first, and its expiry next.
+/// For this many milliseconds after its creation, a record without an expiry is assumed to get one
+/// soon. Session stores write a hash first, and its expiry next.
 pub(crate) const EXPIRY_FOLLOWS_MS: u64 = MINUTE_MS;
 
 /// Bytes of the edits of one write. More cannot fit into a record, and might not fit into a frame.
@@ -86,14 +86,15 @@ pub(crate) const MESSAGE_EXTRA_BYTES: usize = 64 * 1024;
 /// Messages that wait until the subscribers take them. Most are names of about 100 bytes.
 pub const MESSAGES_WAITING_MAX: usize = 4_096;
 
-/// Time for the first attempt of a write that can be repeated. The owner to which it was forwarded
-/// may have crashed, and drops it after this time if it was only slow (rule B5).
+/// Time for the first attempt of a write that can be repeated. The owner to which the write was
+/// forwarded may have crashed. An owner that was only slow drops the write after this time (rule
+/// B5).
 pub(crate) const FIRST_ATTEMPT: Duration = Duration::from_millis(600);
 
 /// Time for the last or only attempt of a write to find an owner, as for the commit of a request.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// First pause before a command starts again because its record has ended. Each further one is
+/// First pause before a command starts again because its record has ended. Each further pause is
 /// twice as long.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -113,8 +114,8 @@ pub(crate) const LEASE_RENEWED_AFTER: Duration = Duration::from_secs(1);
 /// How long further scripts of a node may begin under one lease, on a fast network.
 pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
 
-/// While other nodes wait for a lease, it serves the scripts that arrive up to this long after its
-/// creation. Passing it on takes about as long on a fast network.
+/// While other nodes wait, a lease serves only the scripts that arrive up to this long after its
+/// creation. Passing a lease on takes about as long on a fast network.
 pub(crate) const WANTED_LEASE_SHARED_FOR: Duration = Duration::from_millis(5);
 
 /// How often a waiting node probes the holder and the owners of a lease that lasts unusually long.
@@ -126,16 +127,16 @@ pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);
 /// Longest pause between two looks at a lease that another node has.
 pub(crate) const LEASE_POLL_MAX: Duration = Duration::from_millis(8);
 
-/// Between two looks, a node pauses for the age of the lease divided by this. So it notices the end
-/// of a short lease at once.
+/// Between two looks at a lease, a node pauses for the age of the lease divided by this. So the
+/// node notices the end of a short lease at once.
 pub(crate) const LEASE_POLL_DIVISOR: u32 = 16;
 
-/// On a slow network a lease is shared for this many times as long as its creation takes. Otherwise
-/// most of the time would go into passing it on.
+/// On a slow network, a lease is shared for this many *creation times*: the time that it takes to
+/// create a lease. Otherwise most of the time would go into passing leases on.
 pub(crate) const SHARED_LEASE_CREATIONS: u32 = 10;
 
-/// The first lease of a burst is shared for this many creation times, even if other nodes wait. It
-/// then decides the winners before the claims of those nodes run out of time.
+/// The first lease of a burst is shared for this many creation times, even if other nodes wait. So
+/// the winners are decided before the commands on those nodes give up waiting for their turns.
 pub(crate) const FIRST_LEASE_CREATIONS: u32 = 4;
 
 /// A wanted lease lasts this many creation times: its creation, a snapshot, a commit and its end.
@@ -145,45 +146,48 @@ pub(crate) const USUAL_LEASE_CREATIONS: u32 = 4;
 /// a read and for the lease.
 pub(crate) const QUIET_WAIT_CREATIONS: u32 = 4;
 
-/// A node leaves a free lease to the next node for the time of this many attempts to take it. The
-/// first attempt may have begun before the lease was free.
+/// A node that is not next leaves a free lease alone for as long as this many attempts to take it.
+/// The first attempt of the next node may have begun before the lease was free.
 pub(crate) const LEFT_FREE_ATTEMPTS: u32 = 2;
 
-/// It does so for at most a third of [`CLAIM_WAIT_MAX`], because that node may have stopped waiting.
+/// The longest time for which a free lease is left to the next node, which may have stopped
+/// waiting. It is a third of [`CLAIM_WAIT_MAX`].
 pub(crate) const LEFT_FREE_MAX: Duration = Duration::from_millis(333);
 
-/// The first group of a snapshot leaves after the creation time of a lease divided by this. The other
-/// waiting commands join it meanwhile, which saves them a second commit.
+/// A snapshot delays its first group commit by the creation time of a lease divided by this. The
+/// other waiting commands join the group meanwhile, which saves them a second commit.
 pub(crate) const GROUP_DELAY_DIVISOR: u32 = 16;
 
 /// Keys of one script or transaction whose turns it takes. Each costs up to three round trips, and
 /// with 100 ms all must fit into the default of `resp.wait_max`. Locks and limiters have at most five.
 pub const TURNS_MAX: usize = 8;
 
-/// An addition takes the turn of a counter that is less than this many times its amount away from
-/// zero. Limits for logins are no higher, and a busy counter soon exceeds it and then needs no lease.
+/// An addition takes a turn only while its counter is nearer to zero than this many times the
+/// amount. Limits for logins are no higher. A busy counter soon passes this bound, and then needs
+/// no lease.
 pub(crate) const EXACT_ADDITIONS_MAX: u128 = 20;
 
 /// A deletion or an addition waits this long for its turn, and then goes on without it. The wait is
 /// a part of `resp.wait_max`.
 pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// It waits for at most `resp.wait_max` divided by this, so that time is left for its write.
+/// A deletion or an addition waits for at most `resp.wait_max` divided by this, so that time is
+/// left for its write.
 pub(crate) const CLAIM_WAIT_DIVISOR: u32 = 2;
 
-/// With neither a copy nor snapshots, a command for members takes no turn once it has waited this long
-/// to begin, as on a busy connection. The replies for sessions wait behind it there.
+/// A command that adds or removes members skips its turn if it has queued this long, and its node
+/// has neither a copy nor snapshots. On a busy connection, the replies for sessions wait behind it.
 pub(crate) const MEMBERS_QUEUED_MAX: Duration = Duration::from_millis(100);
 
-/// Bytes of the edits of several commands in one commit. They fit into the smallest frame, and reach
-/// an owner long before the lease expires. A further command waits for them.
+/// Bytes of the edits in one group commit. That many fit into the smallest frame, and reach an
+/// owner long before the lease expires. A command whose edits do not fit waits for the group.
 pub(crate) const GROUP_BYTES_MAX: usize = 64 << 10;
 
 /// After a write has found memory full, a node takes no snapshots for this long. An owner refuses a
 /// group of edits as a whole, but removals and expiries must still work.
 pub(crate) const FULL_REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
-/// How often a command that waits for its turn looks whether it still needs the turn.
+/// How often a waiting command checks whether it still needs its turn.
 pub(crate) const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Slots that a scan reads at once.
@@ -195,8 +199,8 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Steps of one sweep. Short steps keep it from delaying requests.
 pub(crate) const SWEEP_STEPS: u16 = 64;
 
-/// One in this many sweeps is thorough: it also looks for empty records, and into slots whose first
-/// owner is another node, which may have failed or may serve no keys.
+/// One in this many sweeps is thorough. It also looks for empty records, and into slots whose first
+/// owner is another node. That node may have failed, or may serve no keys.
 pub(crate) const THOROUGH_SWEEP_EVERY: u64 = 6;
 
 /// Keys that the sweep removes at once.

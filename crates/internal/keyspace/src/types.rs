@@ -61,9 +61,9 @@ pub struct ExpireIf {
     pub nx: bool,
     /// The key has an expiry.
     pub xx: bool,
-    /// The new one is later.
+    /// The new expiry is later than the old one.
     pub gt: bool,
-    /// The new one is earlier.
+    /// The new expiry is earlier than the old one.
     pub lt: bool,
 }
 
@@ -72,9 +72,9 @@ pub struct ExpireIf {
 pub enum Ttl {
     /// There is no such key.
     Absent,
-    /// It has no expiry.
+    /// The key has no expiry.
     Never,
-    /// It has one.
+    /// The key has an expiry.
     Expires {
         /// Milliseconds from now.
         in_ms: u64,

@@ -108,7 +108,8 @@ impl<H: Host> Keyspace<H> {
         join_all(writes).await.into_iter().collect()
     }
 
-    /// Removes the provisional expiries of a script. `outer` may plan an expiry of its own.
+    /// Removes the provisional expiries of a script. If `outer` is a transaction that plans an
+    /// expiry for a key, the key gets that expiry.
     async fn remove_provisional(&self, outer: &Self) -> Result<()> {
         let given = self.given_expiries();
         let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
@@ -192,26 +193,27 @@ impl<H: Host> Batch<H> {
         self.keys.prolong_provisional(self.turns.end(self.keys.host().cluster_time())).await
     }
 
-    /// Ends a script. The keys to which it has given no expiry now have none.
+    /// Ends a script, and removes the provisional expiries that it has not replaced.
     pub async fn finish(self) -> Result<()> {
         self.keys.remove_provisional(&self.outer).await
     }
 
-    /// Ends a script that was cut short. The new keys to which it has given no expiry are removed,
-    /// because a later command might have given them one.
+    /// Ends a script that was cut short. It removes the new keys that have no real expiry yet,
+    /// because the rest of the script might have given them one.
     pub async fn abort(self) {
         self.keys.discard_provisional().await;
     }
 }
 
 impl<H: Host> Turns<H> {
-    /// When another node can take one of the turns, should this node crash now.
+    /// The earliest time at which another node could take one of the turns, if this node crashed
+    /// now.
     fn end(&self, now: Time) -> Time {
         let mut end = now.plus(LEASE_MS);
         for lease_end in self.0.iter().filter_map(Turn::lease_end) {
             end = end.min(lease_end);
         }
-        // A script goes on after it has lost a turn.
+        // A script goes on after it has lost a turn, so its new keys still need some time.
         end.max(now.plus(LEASE_RENEWED_AFTER.as_millis() as u64))
     }
 }

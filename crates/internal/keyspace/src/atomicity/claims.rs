@@ -1,7 +1,7 @@
 //! Lets a single command take the turn of its key if its reply tells the client that it has won.
 //!
 //! The command reads first. If it has lost, as a `DEL` of a missing key has, it answers at once and
-//! needs no turn. Otherwise it waits, and reads again. So of many rivals only the first few wait.
+//! needs no turn. Otherwise it waits, and reads again. So only the first few of many rivals wait.
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -24,7 +24,7 @@ pub(crate) enum WithoutTurn {
     Fail,
 }
 
-/// The wish of one command for the turn of its key. Dropping the claim ends the turn.
+/// One command's request for the turn of its key. Dropping the claim ends the turn.
 pub(crate) struct Claim<'a, H: Host> {
     keys: &'a Keyspace<H>,
     key: Key<'a>,
@@ -50,7 +50,8 @@ impl<H: Host> Keyspace<H> {
         keys
     }
 
-    /// The time of the wait counts from now. Nothing happens before [`Claim::wait`].
+    /// Prepares a claim, whose deadline counts from now. It asks for the turn only in
+    /// [`Claim::wait`].
     pub(crate) fn claim<'a>(&'a self, key: Key<'a>, without_turn: WithoutTurn) -> Claim<'a, H> {
         let wait_max = self.inner.settings.wait_max;
         let wait = match without_turn {
@@ -64,9 +65,9 @@ impl<H: Host> Keyspace<H> {
         Claim { keys: self, key, without_turn, until: Instant::now() + wait, state }
     }
 
-    /// The claim of a command that adds or removes members. With neither a copy nor snapshots, a node
-    /// needs round trips for each command, so with turns it would never work off the queue of a
-    /// connection.
+    /// The claim of a command that adds or removes members. Such a command skips its turn if it has
+    /// queued for long on a node with neither a copy nor snapshots. That node needs round trips for
+    /// each turn, and would never catch up with a busy connection.
     pub(crate) fn claim_members<'a>(&'a self, key: Key<'a>) -> Claim<'a, H> {
         let mut claim = self.claim(key, WithoutTurn::Proceed);
         if self.arrived().elapsed() >= MEMBERS_QUEUED_MAX
@@ -85,8 +86,8 @@ impl<H: Host> Claim<'_, H> {
         !matches!(self.state, ClaimState::Decided(_))
     }
 
-    /// Waits for the turn; on a node with a copy, only for a moment. The command must read its key
-    /// again afterwards, and may find that it has lost.
+    /// Waits for the turn. On a node with a copy it returns after a moment, even without the turn.
+    /// The command must then read its key again, and may find that it has lost.
     pub(crate) async fn wait(&mut self) -> Result<()> {
         if matches!(self.state, ClaimState::NotAsked) {
             let may_proceed = self.without_turn == WithoutTurn::Proceed;

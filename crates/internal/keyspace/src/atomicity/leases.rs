@@ -100,7 +100,8 @@ impl<H: Host> Keyspace<H> {
         let is_signed = self.host().read_own_copies(lease.record, |node| {
             Some(record::elements(node.store().session(lease.record)?).next().is_some())
         });
-        // A node without a copy must guess. It yields once in each period, also between short leases.
+        // A node without a copy sees no signatures, and must guess. It yields once in each period,
+        // even if each of its leases is shorter than a period.
         let period_ms = shared_for(self.lease_creation_time()).as_millis() as u64;
         let is_due = self.now().0 % period_ms < lease.renewed.elapsed().as_millis() as u64;
         is_signed.flatten().unwrap_or(lease.has_waited || is_due)
@@ -144,7 +145,8 @@ impl<H: Host> Keyspace<H> {
         let signature = self.host().cluster_time().minus(waited_ms).0.to_be_bytes();
         let left_free_for =
             (LEFT_FREE_ATTEMPTS * (self.lease_creation_time() + LEASE_POLL_MAX)).min(LEFT_FREE_MAX);
-        // `present` is the lease that this node has seen last, from `first_seen` until `last_seen`.
+        // `present` is the last lease that this node has seen. It saw that lease from `first_seen`
+        // until `last_seen`.
         let (mut present, yielded_at) = self.inner.yielded.lock().remove(hash).unzip();
         let mut is_next = present.is_none();
         let mut has_waited = false;
@@ -155,7 +157,8 @@ impl<H: Host> Keyspace<H> {
         let mut next_probe = first_seen + self.usual_lease_time();
         while is_wanted() {
             self.require_majority(hash.0.key())?;
-            // A node without a copy of the lease tries while it looks, or it would lose each race.
+            // A node without a copy of the lease tries to create one while it fetches the present
+            // one. If it waited for the fetch, it would lose each race.
             let is_held = self
                 .read_current_key(&KeyHash::of(key), self.now(), |it| Some(it.iter().count() > 0));
             let tries =
@@ -216,8 +219,8 @@ impl<H: Host> Keyspace<H> {
         Err(if has_failed && !has_waited { KeyspaceError::NotReady } else { self.miss_turn() })
     }
 
-    /// True if this node may take `lease` over. A lease of its own process is left over: `try_lease` has
-    /// seemed to fail, or the commit of `end_lease` was lost.
+    /// True if this node may take `lease` over. A lease of its own process is always a leftover:
+    /// either `try_lease` only seemed to fail, or the commit of `end_lease` was lost.
     // Rule silent-holder-loses-lease (Q3).
     fn may_end(&self, lease: &Record, first_seen: Instant) -> bool {
         let holder = lease.data.header.created.incarnation;
@@ -245,7 +248,8 @@ impl<H: Host> Keyspace<H> {
         USUAL_LEASE_CREATIONS * self.lease_creation_time() + LEASE_POLL_MAX
     }
 
-    /// Waits for a step that may itself wait for a crashed node.
+    /// Waits for `step`. If that takes unusually long, it probes the owners, because one of them
+    /// may have crashed.
     pub(crate) async fn probing_if_slow<T>(
         &self,
         hash: &KeyHash,
@@ -260,8 +264,9 @@ impl<H: Host> Keyspace<H> {
         step.await
     }
 
-    /// Repeats a write to the key and a write to its lease. Shards notice a silent owner separately,
-    /// so the next step would otherwise wait for a crashed node once more.
+    /// Sends a write that changes nothing to the key, and one to its lease. Each shard notices a
+    /// silent owner by itself. Without these writes, the next step would wait for the same crashed
+    /// node again.
     fn probe_owners(&self, hash: &KeyHash, lease: Option<RecordId>) {
         let of_key = self.read_local_key(hash, |local| Some(local.iter().next()?.0));
         for id in of_key.into_iter().chain(lease) {

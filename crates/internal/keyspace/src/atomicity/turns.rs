@@ -1,5 +1,5 @@
 //! Lets the scripts, transactions and deciding commands of one key run one at a time in the whole
-//! cluster. Below, a script stands for all three.
+//! cluster. In this file, "script" stands for all three.
 //!
 //! The scripts of one node wait in a queue. The first of them takes a [lease](crate::atomicity::leases) for the
 //! node. The following scripts use the same lease, which saves their round trips, until it is time to
@@ -41,9 +41,11 @@ pub(crate) struct Queue<H: Host> {
     hash: KeyHash,
     database: u8,
     lease: Option<Lease>,
-    /// Stands for all deferred edits under the lease. Its end and later replies wait for them.
+    /// Completes when the owners have all deferred edits under the lease. The end of the lease and
+    /// the replies of later scripts wait for it.
     edits: Option<Deferred>,
-    /// True until a script comes that must not run without its turn.
+    /// True while a lease need only reach its first owner. It turns false for the first script that
+    /// must not run without its turn.
     skips_backups: bool,
 }
 
@@ -68,8 +70,8 @@ impl<H: Host> Keyspace<H> {
         turn
     }
 
-    /// Takes the turn in a task, so that the caller can stop waiting at any time. The task then asks
-    /// for no further lease, and ends one that comes too late.
+    /// Takes the turn in a task, so that the caller can stop waiting at any time. If the caller has
+    /// stopped, the task asks for no further lease, and ends a lease that still arrives.
     pub(crate) fn ask_for_turn(
         &self,
         key: Key<'_>,
@@ -127,7 +129,8 @@ impl<H: Host> Keyspace<H> {
         Ok(Turn { queue, script: self.clone() })
     }
 
-    /// The commands of a quiet key need no snapshot, and each learns the outcome of its own write.
+    /// Takes a snapshot if the key is busy. The commands of a quiet key need none, and without one
+    /// each command learns the outcome of its own write.
     async fn renew_snapshot(&self, queue: &mut Queue<H>) {
         let Some(lease) = &mut queue.lease else { return };
         let has_queued =
@@ -179,7 +182,8 @@ impl<H: Host> Turn<H> {
             edits: vec![edit],
             level: Ack::All,
         };
-        // A node ends an expired lease before it takes the next one, so the edit fails then.
+        // Another node ends an expired lease before it creates the next. So this edit fails if the
+        // lease has passed on.
         let is_kept = keys.commit_edits(renewal).await == Ok(Attempt::Written);
         if is_kept {
             lease.renewed = began;
@@ -193,8 +197,9 @@ impl<H: Host> Turn<H> {
         Some(self.queue.lease.as_ref()?.expiry)
     }
 
-    /// Ends the turn, and keeps the lease for a moment. A client that sends one script after the
-    /// other then counts as a queue, and lets the other nodes in as a queue does.
+    /// Ends the turn, and keeps the lease for a moment. So a client that sends one script after the
+    /// other reuses the lease, and yields it to other nodes by the same rules as a queue of
+    /// scripts.
     // Rule edits-finish-first (Q4).
     pub fn finish(self) {
         // A command may be dropped after its runtime.

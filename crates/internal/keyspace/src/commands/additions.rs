@@ -1,8 +1,8 @@
 //! Commands that add to the number in a string or in a field of a hash.
 //!
-//! A node makes one addition to a key at a time, and waits for all owners. So the sum that it
-//! answers lacks at most one addition of each other node. That would let more attempts pass than a
-//! limit for logins allows, so additions to a counter near zero also take the turn of its key.
+//! A node makes one addition to a key at a time, and waits for all owners. So the sum in its reply
+//! lacks at most one addition of each other node. A limit for logins would then let too many
+//! attempts pass. So an addition to a counter near zero also takes the turn of its key.
 
 use tokio::time::{Instant, timeout_at};
 
@@ -71,7 +71,8 @@ impl<H: Host> Keyspace<H> {
         sum.to_integer().ok_or(KeyspaceError::Overflow)
     }
 
-    /// The same for numbers with a fraction, which come and go as text.
+    /// Like [`add_integer`](Self::add_integer), for numbers with a fraction. The amount and the sum
+    /// are text.
     pub async fn add_decimal(
         &self,
         key: Key<'_>,
@@ -82,7 +83,8 @@ impl<H: Host> Keyspace<H> {
         Ok(self.add_in_turn(key, field, amount).await?.to_string().into_bytes())
     }
 
-    /// In a burst on a new counter, all additions find it near zero, and only the first need the turn.
+    /// Adds, and takes the turn first while the counter is near zero. It checks that again during
+    /// the wait: in a burst on a new counter, only the first additions need the turn.
     async fn add_in_turn(
         &self,
         key: Key<'_>,
@@ -118,7 +120,8 @@ impl<H: Host> Keyspace<H> {
                 return Ok(sum);
             }
             match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
-                // Other nodes add without the turn, and may lack only this addition.
+                // Far from zero, other nodes add without the turn. They may lack at most one
+                // addition of this node, so this one must finish before the next begins.
                 Ok(Attempt::Written) if is_single && !amount.is_near_zero(value.as_deref()) => {
                     self.close_snapshot(&KeyHash::of(key));
                     return self.confirm_edits().await.map(|()| sum);
@@ -151,14 +154,14 @@ impl<H: Host> Keyspace<H> {
         if !exists {
             edits.push(write_field(field, b"0"));
             self.check_growth(entry, &entry.registers()?, &edits[edits.len() - 1..])?;
-            // A removal of the field leaves the counters that it has not seen.
+            // An earlier removal of the field may have left counters that it had not seen.
             Box::pin(self.remove_fields(entry, &[register])).await?;
         }
         self.add((key, Kind::Hash), entry, record, edits).await
     }
 
-    /// Makes room in the counters, after amounts of about 2^63 in total. Like any write, this
-    /// replaces concurrent additions.
+    /// Writes the sum as a plain value, which empties the counters. They overflow after amounts of
+    /// about 2^63 in total. Like any write, this replaces concurrent additions.
     async fn write_sum(&self, key: Key<'_>, field: Option<&[u8]>, sum: Number) -> Result<()> {
         let sum = sum.to_string().into_bytes();
         let written = match field {

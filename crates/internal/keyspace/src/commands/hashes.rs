@@ -116,7 +116,7 @@ impl<H: Host> Keyspace<H> {
         self.check_bytes(held + added_bytes - freed_bytes)
     }
 
-    /// Writes fields to the newest record, and forgets what was added to them.
+    /// Writes fields to the newest record, and removes their counters.
     async fn write_fields(
         &self,
         key: Key<'_>,
@@ -210,7 +210,7 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
-/// The size of the values that later writes to other records have replaced. No client can see them.
+/// The size of the values that are hidden by later writes to other records. No client can see them.
 fn replaced_bytes(entry: &Entry, registers: &Registers<'_>) -> usize {
     if entry.live.len() < 2 {
         return 0;

@@ -59,8 +59,8 @@ impl RecordSummary {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// The record that stands for a key, with the memory of all its records; `None` if the key does
-    /// not exist.
+    /// The summary of the leading record of a key, with the memory of all its records; `None` if
+    /// the key does not exist.
     pub async fn summary(&self, key: Key<'_>) -> Result<Option<RecordSummary>> {
         let entry = self.entry(key).await?;
         let leading = entry.leading().and_then(|it| RecordSummary::of(it.id, &it.data));

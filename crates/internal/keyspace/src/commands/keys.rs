@@ -78,8 +78,8 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Changes the expiry of a key; false if it does not exist, a condition does not hold, or it is
-    /// to lose an expiry that it does not have.
+    /// Changes the expiry of a key. False if the key does not exist, if a condition does not hold,
+    /// or if there is no expiry to remove.
     pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
         let mut claim = self.claim(key, WithoutTurn::Proceed);
         let mut restarts = Restarts::new();
@@ -211,7 +211,7 @@ impl<H: Host> Keyspace<H> {
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         self.expect_expiry(key, NEVER);
-        // A write that finds the records gone must find the marker.
+        // The marker comes first: a write that finds the records gone must find the marker.
         let marker = self.block_writes(key, entry).await?;
         self.end_all(&entry.live, DELETED).await?;
         if marker == Marker::NoRoom {
@@ -223,7 +223,8 @@ impl<H: Host> Keyspace<H> {
         if entry.exists() {
             self.announce("del", key);
         }
-        // Beyond a partition, a predecessor may have another successor. The sweep ends that.
+        // Beyond a partition, a predecessor may have another successor. The sweep ends that
+        // successor once it sees that the predecessor was deleted.
         for record in &entry.live {
             if let Some(predecessor) = record::predecessor(&record.data) {
                 self.end(predecessor, record.data.version.clone(), DELETED).await?;
@@ -243,7 +244,8 @@ impl<H: Host> Keyspace<H> {
         let expiry = entry.now.plus(FINAL_MS);
         match self.create(NewRecord { key, role: Role::Marker, expiry, content: Vec::new() }).await
         {
-            // A logout works even if memory is full. No key can have a name that is too long.
+            // A logout must work even if memory is full. A name that is too long needs no marker,
+            // because no key can have it.
             Err(KeyspaceError::Full | KeyspaceError::TooLarge(_)) => Ok(Marker::NoRoom),
             Err(error) => Err(error),
             Ok(()) => Ok(Marker::Stored),

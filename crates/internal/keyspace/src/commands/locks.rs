@@ -20,8 +20,8 @@ use crate::types::{Condition, ExpireIf, Expiry, Key, Kind};
 /// What follows the name of a shared lock in the name of its readers.
 const READERS_SUFFIX: &[u8] = b":__readers__";
 
-/// The hash of the readers outlives the last one by this many milliseconds. So readers that set its
-/// expiry at the same time seldom need to correct each other.
+/// The hash of the readers outlives the last reader by this many milliseconds. So readers that set
+/// its expiry at the same time seldom need to correct each other.
 const READERS_LINGER_MS: u64 = 60_000;
 
 /// A lock for one writer or many readers, as one of its users sees it.
@@ -96,7 +96,8 @@ impl<H: Host> SharedLock<'_, H> {
             || self.keys.kind(self.readers_key()).await?.is_some())
     }
 
-    /// Takes the lock alone; false if anybody else holds it. The only reader may do so too.
+    /// Takes the lock as its only holder; false if anybody else holds it. A reader may do so if it
+    /// is the only one.
     pub async fn write(&self, time_ms: u64) -> Result<bool> {
         let is_renewed = match self.writer().await? {
             Writer::Other => return Ok(false),
@@ -106,10 +107,12 @@ impl<H: Host> SharedLock<'_, H> {
         if !is_renewed && !self.add_writer(time_ms).await? {
             return Ok(false);
         }
-        // Also after a renewal: an earlier attempt may have failed before it looked.
+        // Look for readers also after a renewal: an earlier attempt may have failed before it
+        // looked.
         let has_other_readers = self.has_other_readers().await;
         if has_other_readers != Ok(false) {
-            // A writer that renews may really hold the lock, and that reader is about to yield.
+            // A writer that has renewed keeps its string. It may really hold the lock, and the
+            // reader is then about to yield.
             if !is_renewed {
                 self.remove_writer().await?;
             }
@@ -188,7 +191,7 @@ impl<H: Host> SharedLock<'_, H> {
         Key { name: &self.readers_name, ..self.writer }
     }
 
-    /// When each reader expires, including those that have.
+    /// When each reader expires. It includes the readers that have expired.
     async fn readers(&self) -> Result<BTreeMap<Vec<u8>, Time>> {
         let fields = self.keys.hash(self.readers_key()).await?.into_iter();
         let time = |text: &[u8]| str::from_utf8(text).ok()?.parse().ok().map(Time);

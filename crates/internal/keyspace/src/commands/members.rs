@@ -36,7 +36,8 @@ impl<H: Host> Keyspace<H> {
         elements: &[&[u8]],
     ) -> Result<Attempt> {
         let mut parts = parts(elements.iter().copied()).into_iter().peekable();
-        // Large elements of several nodes could together exceed a frame, so they share no record.
+        // A large element gets a record of its own. In a shared record, the large elements of
+        // several nodes could together exceed a frame.
         let is_small =
             |part: &Vec<Edit>| part.iter().map(Edit::size_bytes).sum::<usize>() <= PART_BYTES;
         let has_room = |it: &&Record| it.is_fresh(entry.now) && it.data.size_bytes() < PART_BYTES;
@@ -54,8 +55,8 @@ impl<H: Host> Keyspace<H> {
         Ok(Attempt::Written)
     }
 
-    /// Removes the elements for which `is_removed` is true. The last one leaves an empty record,
-    /// because an end would also take a concurrent addition.
+    /// Removes the elements for which `is_removed` is true. A record stays even if it becomes
+    /// empty, because ending it would also remove a concurrent addition.
     pub(crate) async fn remove_elements(
         &self,
         key: Key<'_>,

@@ -21,8 +21,8 @@ impl<H: Host> Keyspace<H> {
         Ok(entry.string()?.map(<[u8]>::to_vec))
     }
 
-    /// The databases that may have keys. One pass here saves a scan of each empty one, unless other
-    /// nodes must be asked.
+    /// The databases that may have keys. One pass over this node's copies saves a scan of each
+    /// empty database. If other nodes may have further keys, it returns all databases.
     pub async fn used_databases(&self) -> BTreeSet<u8> {
         let mut used = BTreeSet::new();
         for slot in 0..Slot::COUNT {
@@ -65,13 +65,15 @@ impl<H: Host> Keyspace<H> {
         fits && key.name.len() <= NAME_BYTES_MAX
     }
 
-    /// Removes the copy of a key. That is no logout: there is no event, and a final name stays open.
+    /// Removes a key that a move has copied. That is no logout: there is no event, and a final name
+    /// can still be written.
     pub async fn discard(&self, key: Key<'_>) -> Result<()> {
         let entry = self.entry_with(key, Needs::AllRecords).await?;
         self.end_all(&entry.live, DISCARDED).await
     }
 
-    /// Records the deletion of a final name elsewhere, so that writes to it are dropped.
+    /// Notes that a final name was deleted in the other store, so that writes to it are dropped
+    /// here.
     pub async fn block_writes_if_final(&self, key: Key<'_>) -> Result<()> {
         if !(self.inner.is_final)(key.name) {
             return Ok(());

@@ -13,7 +13,8 @@ use crate::records::writing::Restarts;
 use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
-    /// All members. Stores end the sessions of a user by them, so this fails rather than miss one.
+    /// All members. Session stores use them to end all sessions of a user, so this fails if a
+    /// member might be missing.
     pub async fn members(&self, key: Key<'_>) -> Result<Vec<Vec<u8>>> {
         let entry = self.entry_with(key, Needs::AllRecords).await?;
         Ok(entry.members()?.into_iter().map(<[u8]>::to_vec).collect())
@@ -44,7 +45,7 @@ impl<H: Host> Keyspace<H> {
                 claim.wait().await?;
                 continue;
             }
-            // A member that only an old record has is added again, so that it stays.
+            // A member that only an old record has is added again, so that it outlives that record.
             let mut missing = added.clone();
             for fresh in entry.live.iter().filter(|it| it.is_fresh(entry.now)) {
                 for held in record::elements(&fresh.data) {

@@ -1,7 +1,8 @@
 //! Commands for sorted sets. An element is a score and a member.
 //!
-//! A new score replaces the elements of its member that it has seen. Concurrent ones leave several,
-//! and the highest counts: stores use the time at which a session expires.
+//! A new score replaces the elements of its member that the writer has seen. Concurrent writes
+//! leave several elements. The highest score then counts, because session stores use expiry times
+//! as scores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
@@ -58,7 +59,7 @@ impl<H: Host> Keyspace<H> {
         self.scores_within(key, ..).await
     }
 
-    /// The same for the members whose score is in this range.
+    /// Like [`scores`](Self::scores), for the members whose score is in this range.
     pub async fn scores_within(
         &self,
         key: Key<'_>,
@@ -189,7 +190,7 @@ impl<H: Host> Keyspace<H> {
         Ok(removed.len())
     }
 
-    /// A member stays in its record, so that no read misses it.
+    /// Writes scores. A member that exists stays in its record, so that no read misses it.
     async fn write_scores(
         &self,
         key: Key<'_>,

@@ -49,7 +49,7 @@ impl<'a> LocalString<'a> {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// Passes a string to `reply` if this node can tell it at once. Otherwise returns `None`: call
+    /// Passes a string to `reply` if this node can answer at once. Otherwise returns `None`: call
     /// [`get`](Self::get) then. `reply` runs under the lock of a shard, and should only copy.
     pub fn get_local<R>(&self, key: Key<'_>, reply: impl FnOnce(Option<&[u8]>) -> R) -> Option<R> {
         let now = self.now();
@@ -91,8 +91,8 @@ impl<H: Host> Keyspace<H> {
         Box::pin(self.set_by_entry(key, value, expiry, condition)).await
     }
 
-    /// The commit for the usual `SET`: the key lives on in its only record. It is the one that
-    /// [`replace`](Self::replace) would make.
+    /// The fast path of `SET`, for a key that lives on in its only record. Returns the same commit
+    /// as [`replace`](Self::replace) would make.
     fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
         let now = self.now();
         let record = self.read_current_key(&KeyHash::of(key), now, |local| {
@@ -114,7 +114,7 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
-        // Before the read, which may fail too.
+        // Note the expected expiry first, because the read may fail too.
         if condition != Condition::IfPresent && expiry != Expiry::Keep {
             self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
         }
@@ -257,8 +257,9 @@ impl<H: Host> Keyspace<H> {
         }
         let expiry =
             if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, expiry) };
-        // All writers keep the newest record, so that two of them never end each other's. Only an
-        // edit fails if the key was just deleted (rule D4).
+        // All writers keep the newest record, so that two writers never end each other's record.
+        // `SET XX` edits even an old record, because only an edit fails if the key was just deleted
+        // (rule D4).
         let newest = entry.live.first().filter(|it| it.role == STRING);
         let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
         match kept {
@@ -292,7 +293,8 @@ impl<H: Host> Keyspace<H> {
             self.confirm_edits().await?;
         }
         if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.data)) {
-            // The latest string counts anyway, and an end waits long for a node that has crashed.
+            // Do not wait for these ends. The latest string wins anyway, and an end waits long for
+            // a node that has crashed.
             for record in replaced {
                 self.start_ending(record);
             }

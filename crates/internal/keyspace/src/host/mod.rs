@@ -23,7 +23,7 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// The part of its configuration that concerns keys. It never changes.
     fn settings(&self) -> Settings;
 
-    /// Lets the operators of the node reach the keyspace that has started on it.
+    /// Hands the node its keyspace, so that the commands of operators can reach the keys.
     fn register(&self, keyspace: WeakKeyspace<Self>);
 
     /// The time of this process, which a [`Node`] takes.
@@ -50,11 +50,11 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// True for the process of this node.
     fn is_own_process(&self, process: Incarnation) -> bool;
 
-    /// Asks a process for a sign of life. True if it is no connected peer, or if it has left an earlier
-    /// call unanswered for as long as a write would wait.
+    /// Sends a probe to a process. True if the process is no connected peer, or has left an earlier
+    /// probe unanswered for as long as a write would wait.
     fn misses_probe(&self, process: Incarnation) -> bool;
 
-    /// The first page of a range, from the nodes that may have a part of it.
+    /// Reads the first page of a range from the nodes that may have a part of it.
     fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;
 
     /// Reads one session.
@@ -77,7 +77,7 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// Starts a commit, and ignores its outcome.
     fn commit_detached(&self, commit: Commit);
 
-    /// Sends a message to all members, and returns how many of them miss it for sure.
+    /// Sends a message to all members. Returns the number of members to which it could not be sent.
     fn publish(&self, channel: &[u8], payload: &[u8]) -> u64;
 
     /// The messages of all members from now on.

@@ -11,11 +11,11 @@ use crate::host::sessions::RecordId;
 pub(crate) enum Creation {
     /// The id and the version of the new record.
     Done(RecordId, VersionVector),
-    /// The record was to be the only one of its key, and another record was first.
+    /// The record had to be the only one of its key, but another record was first.
     AlreadyExists,
 }
 
-/// How a write has ended that relies on an earlier read of its key.
+/// The outcome of a write that relies on an earlier read of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
     Written,

@@ -25,15 +25,16 @@ use sha2::{Digest as _, Sha256};
 
 use crate::types::Key;
 
-/// Tells a record from all others, also from a later one under the same name.
+/// The id of a record. A later record under the same name has another id.
 pub type RecordId = SessionKey;
 
 /// The content of a record, with its version.
 pub(crate) type RecordData = Session;
 
-/// A client has deleted the key. Records that continue this record no longer count either.
+/// A client has deleted the key. Records that name this record as their predecessor no longer count
+/// either.
 pub(crate) const DELETED: EndReason = EndReason::Logout;
-/// The value has moved to another name. Only one of two such ends succeeds.
+/// The value has moved to another name. Of two concurrent renamings, only one succeeds.
 pub(crate) const RENAMED: EndReason = EndReason::Rotated;
 /// The record is no longer needed, though its key may live on.
 pub(crate) const DISCARDED: EndReason = EndReason::Forced;
@@ -42,7 +43,7 @@ pub(crate) const EXPIRED: EndReason = EndReason::Expired;
 
 const USER_PREFIX: &[u8] = RECORD_USER_PREFIX.as_bytes();
 
-/// Bytes of the hash in a user. Its 23 characters need no allocation.
+/// Bytes of the hash in a user name. The name then has 23 characters, and needs no allocation.
 const USER_HASH_BYTES: usize = 15;
 
 /// The hash of a database and a name.

@@ -1,5 +1,5 @@
-//! How a record stores additions. What was added to a string or a field since its last write is
-//! kept in counters beside the register, so additions on any node all count.
+//! How a record stores additions. A string or a field is a register, in which the last write wins.
+//! Additions since that write go to counters beside the register, so those of all nodes count.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +55,8 @@ pub(crate) fn add(
 pub(crate) struct Counters(BTreeMap<AttributeName, Vec<i64>>);
 
 impl Counters {
-    /// The counters of the records of a key. Those of a predecessor are part of its successor's
-    /// value.
+    /// The counters of the records of a key. It skips each predecessor, because the value of its
+    /// successor includes its counters.
     pub(crate) fn of_key(records: &[Record]) -> Self {
         let is_continued = |it: &Record| {
             records.iter().any(|other| record::predecessor(&other.data) == Some(it.id))
@@ -78,8 +78,9 @@ impl Counters {
         self.0.is_empty()
     }
 
-    /// The value of a register that was last written as `written`, or never. `None` if that still
-    /// is its value: nothing was added, or a concurrent write has left no number to add to.
+    /// Adds the counters of a register to `written`, its last written value if it has one. `None`
+    /// if `written` still is the value: nothing was added, or a concurrent write has stored no
+    /// number.
     pub(crate) fn sum(&self, register: &AttributeName, written: Option<&[u8]>) -> Option<Vec<u8>> {
         let counters = counters_of(register).map(|name| self.0.get(&name));
         // Every addition writes the first counter.
@@ -93,7 +94,8 @@ impl Counters {
         Some(sum.to_string().into_bytes())
     }
 
-    /// The edits that forget what was added to a register. They go with each write of it.
+    /// The edits that remove the counters of a register. Each write of the register must include
+    /// them.
     pub(crate) fn clear(&self, register: &AttributeName) -> Vec<Edit> {
         if self.is_empty() {
             return Vec::new();

@@ -1,4 +1,5 @@
-//! The numbers of the commands that add: decimal, so that a sum does not depend on its order.
+//! The numbers of `INCR` and its relatives. They are decimal, so that a sum does not depend on the
+//! order of the additions.
 
 use std::fmt;
 
@@ -7,8 +8,8 @@ const PLACES: u32 = 17;
 
 const ONE: i128 = 10_i128.pow(PLACES);
 
-/// What 1 is worth in each of the counters that store a sum. A fraction takes two, so that billions
-/// of additions fit into their totals.
+/// The unit of each of the counters that store a sum. The fraction is split over two counters, so
+/// that billions of additions overflow neither.
 pub(crate) const UNITS: [i128; 3] = [ONE, 10_i128.pow(PLACES / 2), 1];
 
 /// A number with 17 decimal places, up to about 1.7e21.
@@ -16,7 +17,7 @@ pub(crate) const UNITS: [i128; 3] = [ONE, 10_i128.pow(PLACES / 2), 1];
 pub(crate) struct Number(i128);
 
 impl Number {
-    /// Reads an integer of 64 bits in its only spelling, as Redis demands.
+    /// Reads an integer of 64 bits. Like Redis, it refuses a plus sign and leading zeros.
     pub(crate) fn parse_integer(text: &[u8]) -> Option<Self> {
         let integer: i64 = str::from_utf8(text).ok()?.parse().ok()?;
         (integer.to_string().as_bytes() == text).then(|| integer.into())
@@ -33,7 +34,7 @@ impl Number {
         if digits.is_empty() || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
             return None;
         }
-        // The digits down to the last place. The one after them rounds.
+        // Keep the digits down to the last decimal place. The next digit decides the rounding.
         let kept = i64::try_from(whole.len()).ok()? + exponent + i64::from(PLACES);
         let Ok(kept) = usize::try_from(kept) else { return Some(Self(0)) };
         let mut digits = digits.bytes().map(|digit| digit - b'0').chain(std::iter::repeat(0));
@@ -48,7 +49,8 @@ impl Number {
         Self(i128::from(count) * unit)
     }
 
-    /// The amounts for counters with the [`UNITS`]; `None` if it is too large for them.
+    /// Splits the number into one amount for each of the [`UNITS`]; `None` if an amount does not
+    /// fit.
     pub(crate) fn to_counters(self) -> Option<[i64; UNITS.len()]> {
         let mut counts = [0; UNITS.len()];
         let mut rest = self.0;
@@ -59,7 +61,7 @@ impl Number {
         Some(counts)
     }
 
-    /// Without its fraction; `None` if that needs more than 64 bits.
+    /// The whole part; `None` if it needs more than 64 bits.
     pub(crate) fn to_integer(self) -> Option<i64> {
         (self.0 / ONE).try_into().ok()
     }

@@ -39,7 +39,8 @@ pub(crate) const LEASE_PREFIX: &str = "turn:";
 
 const NAMESPACE_PREFIX: &str = "resp.";
 
-/// Earlier releases read only the first and the last eight bytes of an expiry, and so ignore it.
+/// Marks an expiry as provisional. It stands between the two times of the register, where earlier
+/// releases ignore it: they read only the first and the last eight bytes.
 const PROVISIONAL_MARK: &[u8] = b"?";
 
 /// The purpose of a record.
@@ -47,7 +48,7 @@ const PROVISIONAL_MARK: &[u8] = b"?";
 pub(crate) enum Role {
     /// It holds data.
     Data(Kind),
-    /// It hides the other records of a final name that was deleted.
+    /// It hides the other records of a deleted name that is in `resp.final`.
     Marker,
 }
 
@@ -72,7 +73,7 @@ impl Role {
 }
 
 impl<'a> Key<'a> {
-    /// The edits with which each of its records begins.
+    /// The first edits of each new record of this key.
     pub(crate) fn first_edits(self, role: Role, expiry: Time) -> Vec<Edit> {
         let register = |name, value| Edit::SetRegister(AttributeName::from_static(name), value);
         let mut edits = vec![
@@ -95,7 +96,7 @@ impl<'a> Key<'a> {
 }
 
 impl Expiry {
-    /// The time that it names for a key that would expire at `before`.
+    /// The cluster time at which the key is to expire. `before` is its present expiry.
     pub(crate) fn resolve(self, before: Time, now: Time, host: &impl Host) -> Time {
         match self {
             Self::Never => NEVER,
@@ -130,7 +131,7 @@ pub(crate) fn expiry(data: &RecordData) -> Time {
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
 }
 
-/// Marks the expiry that this edit writes as provisional, if it is this time.
+/// If `edit` writes the expiry `time`, marks that expiry as provisional.
 pub(crate) fn mark_provisional(edit: &mut Edit, time: Time) {
     let time = time.0.to_be_bytes();
     if let Edit::SetRegister(name, times) = edit
@@ -141,7 +142,8 @@ pub(crate) fn mark_provisional(edit: &mut Edit, time: Time) {
     }
 }
 
-/// True if a record lives as long as its key. Those of earlier releases may not.
+/// True if a record is *lasting*: it can live as long as its key. Records from earlier releases may
+/// end after about 30 days.
 pub(crate) const fn is_lasting(data: &RecordData) -> bool {
     let header = &data.header;
     header.hard_deadline.since(header.created.hlc.time()) > ABSOLUTE_TIMEOUT_MS_MAX
@@ -156,7 +158,7 @@ pub(crate) fn life_end(data: &RecordData, role: Role) -> Time {
     data.header.created.hlc.time().plus(life_ms)
 }
 
-/// When a record expires, or its life is over.
+/// The expiry of a record or the end of its life, whichever comes first.
 pub(crate) fn end_of(data: &RecordData, role: Role) -> Time {
     expiry(data).min(life_end(data, role))
 }
@@ -166,7 +168,7 @@ pub(crate) fn string(data: &RecordData) -> &[u8] {
     data.attributes.register(VALUE.as_str()).unwrap_or_default()
 }
 
-/// The record that was too old for the content of this one.
+/// The record that this one continues. That record was too old to take the content.
 pub(crate) fn predecessor(data: &RecordData) -> Option<RecordId> {
     data.attributes.register(PREDECESSOR.as_str())?.try_into().ok().map(session::SessionKey)
 }
@@ -254,23 +256,23 @@ impl Record {
         self.data.version.newest().time()
     }
 
-    /// True if it may take a new string or new members.
+    /// True if the record may take a new string or new members.
     pub(crate) const fn is_fresh(&self, now: Time) -> bool {
         is_lasting(&self.data) || now.since(self.created()) < FRESH_MS
     }
 
-    /// The expiry that it was given.
+    /// The expiry that the record was given.
     pub(crate) fn expiry(&self) -> Time {
         expiry(&self.data)
     }
 
-    /// True if the script that has created its key has yet to replace its expiry.
+    /// True if a script has created the key, and has yet to replace its provisional expiry.
     pub(crate) fn has_provisional_expiry(&self) -> bool {
         let times = self.data.attributes.register(EXPIRES_AT).unwrap_or_default();
         times.len() == 2 * size_of::<Time>() + PROVISIONAL_MARK.len()
     }
 
-    /// When it expires, or its life is over.
+    /// The expiry of the record or the end of its life, whichever comes first.
     pub(crate) fn end(&self) -> Time {
         end_of(&self.data, self.role)
     }
@@ -285,9 +287,9 @@ impl Record {
         self.data.attribute(register)?.since
     }
 
-    /// The edit that gives it this expiry, unless it has none and needs none. The register keeps the
-    /// latest expiry so far: a copy beyond a partition may still have that one, and the tombstone
-    /// must outlast it.
+    /// The edit that sets the expiry of the record; `None` if the record has no expiry and is to
+    /// get none. The register also keeps the latest expiry that the record ever had. A copy beyond
+    /// a partition may still have that expiry, and the tombstone must outlast the copy.
     // Rule tombstone-until-expiry (T6).
     pub(crate) fn write_expiry(&self, expiry: Time, now: Time) -> Option<Edit> {
         let latest = match self.data.attributes.register(EXPIRES_AT).and_then(<[u8]>::first_chunk) {

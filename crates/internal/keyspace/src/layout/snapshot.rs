@@ -19,7 +19,8 @@ pub(crate) type SharedSnapshot = Arc<Mutex<Snapshot>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
-    /// It serves the commands that have arrived before this time. `None` once it is closed.
+    /// The snapshot serves the commands that have arrived before this time. `None` once it is
+    /// closed.
     pub(crate) serves_before: Option<Instant>,
     /// Locked while the fetch is under way.
     pub(crate) fetch: Arc<tokio::sync::RwLock<()>>,
@@ -31,7 +32,7 @@ pub(crate) struct Snapshot {
 
 #[derive(Debug)]
 pub(crate) struct Draft {
-    /// The record with all edits, but with the last version that an owner has reported.
+    /// The record with all local edits. Its version is the last one that an owner has reported.
     pub(crate) record: Record,
     /// The edits of the next commit.
     pub(crate) unsent: Vec<Edit>,
@@ -51,8 +52,8 @@ impl Snapshot {
         self.is_fetched && self.serves_before.is_some_and(|time| arrived < time)
     }
 
-    /// A command that has arrived then knows a later state, which the next commands of its connection
-    /// must see too.
+    /// Stops serving the commands that arrive from `arrived` on. A command of that time has
+    /// bypassed the snapshot, and the next commands of its connection must not see an older state.
     pub(crate) fn close_from(&mut self, arrived: Instant) {
         self.serves_before = self.serves_before.min(Some(arrived));
     }

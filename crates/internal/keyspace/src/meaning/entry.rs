@@ -52,10 +52,10 @@ pub(crate) struct Entry {
     pub(crate) live: Vec<Record>,
     /// Hashes without fields and sets without members. An addition may be on its way to them.
     pub(crate) empty: Vec<Record>,
-    /// Records that do not count, and that the next write ends. Until then, a record that only a
-    /// newer hash or set hides counts again if the newer records expire. The hash that expires
-    /// last, the latest string and the expired markers come last, in this order: they must outlast the
-    /// records that they hide.
+    /// Records that do not count, and that the next write ends in this order. The hash that expires
+    /// last, the latest string and the expired markers come last, because they must outlast the
+    /// records that they hide. Until that write, a record that only a newer hash or set hides
+    /// counts again if the newer records expire.
     pub(crate) dead: Vec<Record>,
     /// The markers that have not expired.
     pub(crate) markers: Vec<Record>,
@@ -184,8 +184,8 @@ impl Entry {
         Ok(self.sum.as_deref().or_else(|| self.leading().map(|it| record::string(&it.data))))
     }
 
-    /// The latest content of each register of a hash, with or without a field. That of a field
-    /// includes what was added to it.
+    /// The latest content of each register of a hash, also of registers that hold no field. The
+    /// value of a field includes its counters.
     pub(crate) fn registers(&self) -> Result<Registers<'_>> {
         self.expect(Kind::Hash)?;
         let mut latest: BTreeMap<AttributeName, (&Record, Cow<'_, [u8]>)> = BTreeMap::new();
@@ -231,22 +231,23 @@ impl Entry {
     }
 }
 
-/// Of the records with a string, the one that was written last. A record that `INCR` has created
-/// counts as never written; if there are only such records, it is the last one in `records`.
+/// The string record that was written last. A record that `INCR` has created counts as never
+/// written. If there are only such records, it returns the last one in `records`.
 fn latest_string(records: &[Record]) -> Option<&Record> {
     let strings = records.iter().filter(|it| it.role == Role::Data(Kind::String));
     strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))
 }
 
-/// Of the records with fields and an expiry, the one that expires last.
+/// The hash record that expires last, among those with fields and an expiry.
 fn hash_expiring_last(records: &[Record]) -> Option<&Record> {
     let hashes = records.iter().filter(|it| it.role == Role::Data(Kind::Hash));
     let expiring = hashes.filter(|it| it.expiry() != NEVER && !record::is_empty(&it.data, it.role));
     expiring.max_by_key(|it| it.expiry())
 }
 
-/// True if the record is a hash without an expiry, and concurrent with one that was `created` then.
-/// Its creator has only written fields, which keeps the expiry of a key.
+/// True if `record` takes the expiry of another hash record, which was created at `created`. That
+/// holds for a concurrent hash record without an expiry: its creator has only written fields, and
+/// such a write keeps the expiry of a key.
 fn takes_expiry(record: &Record, created: Time) -> bool {
     record.role == Role::Data(Kind::Hash)
         && record.expiry() == NEVER

@@ -20,7 +20,8 @@ use crate::host::{Host, NewSession};
 use crate::layout::record::{self, Record};
 use crate::types::Key;
 
-/// Records, and whether a process outside of the cluster may hold more.
+/// The records that a read has found. `may_lack` is true if a process outside of the cluster may
+/// hold more.
 pub(crate) struct FoundRecords {
     pub(crate) records: Vec<Record>,
     pub(crate) may_lack: bool,
@@ -59,15 +60,17 @@ impl<H: Host> LocalRecords<'_, H> {
         self.node.expects_sessions(*self.ids.start(), self.host.local_time())
     }
 
-    /// True if other owners may have records from a time in which this node heard from no peer,
-    /// and a command of this age should ask for them. A minority may miss records at any time.
+    /// True if a command that began `age` ago should ask the other owners for records. They may
+    /// have some from a time in which this node heard from no peer. A minority may miss records at
+    /// any time.
     pub(crate) fn may_have_missed(&self, age: Duration) -> bool {
         let now = self.host.local_time();
         let began = now.minus(age.as_millis() as u64);
         self.node.is_minority() || self.node.may_have_missed_sessions(*self.ids.start(), began, now)
     }
 
-    /// True if a record continues a key that was deleted. It does not count, and the sweep ends it.
+    /// True if the predecessor of a record was deleted. Such a record does not count, and the sweep
+    /// ends it.
     pub(crate) fn continues_deleted(&self, data: &RecordData) -> bool {
         let Some(predecessor) = record::predecessor(data) else { return false };
         let state = self.node.store().get(predecessor);
@@ -101,15 +104,15 @@ impl<H: Host> Keyspace<H> {
         host.read_own_copies(*ids.start(), |node| read(&LocalRecords { host, node, ids, user }))?
     }
 
-    /// The same for the answer to a command that reads at `now`. Also `None` if the own copies may be
-    /// old.
+    /// Like [`read_local_key`](Self::read_local_key), for a command that answers from what it reads
+    /// at `now`. Also `None` if this node may have missed writes.
     pub(crate) fn read_current_key<R>(
         &self,
         hash: &KeyHash,
         now: Time,
         read: impl FnOnce(&LocalRecords<'_, H>) -> Option<R>,
     ) -> Option<R> {
-        // The clock of a script stands still, also during a pause.
+        // The stopped clock of a script would hide a pause of the node.
         let now = if self.scope.now.is_some() { self.host().cluster_time() } else { now };
         self.read_local_key(hash, |local| if local.are_current(now) { read(local) } else { None })
     }
@@ -142,7 +145,8 @@ impl<H: Host> Keyspace<H> {
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
             for id in unconfirmed {
                 match self.host().read_session(id).await {
-                    // One owner has sent it, so no write may end it. Rule confirm-provisional (Q7).
+                    // Only one owner has sent this record, and its copy may lack the real expiry.
+                    // Leave it out, so that no write ends it. Rule confirm-provisional (Q7).
                     OpenOutcome::Session { session, .. }
                         if is_past_provisional_expiry(&session, asked) => {}
                     OpenOutcome::Session { session, .. } => sessions.push((id, *session)),

@@ -11,8 +11,8 @@ use crate::limits::MESSAGE_EXTRA_BYTES;
 use crate::types::Key;
 
 impl<H: Host> Keyspace<H> {
-    /// Sends a message to every member, including this one, at most once. One that is too large
-    /// counts as dropped.
+    /// Sends a message to every member, including this one, at most once. A message that is too
+    /// large counts as dropped.
     pub fn publish(&self, channel: &[u8], payload: &[u8]) -> Result<()> {
         let bytes = channel.len() + payload.len();
         if self.check_bytes(bytes.saturating_sub(MESSAGE_EXTRA_BYTES)).is_err() {

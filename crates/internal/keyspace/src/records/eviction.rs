@@ -1,4 +1,5 @@
-//! Tells the node which keys are in use, for `resp.maxmemory_policy`. It sees writes by itself.
+//! Tells the node which keys are read, for `resp.maxmemory_policy`. The node notices writes by
+//! itself.
 
 use crate::Keyspace;
 use crate::host::Host;
@@ -12,7 +13,7 @@ impl<H: Host> Keyspace<H> {
         self.inner.settings.evicts_keys && record.needs_touch(self.now())
     }
 
-    /// A commit without edits updates the last access. One record counts for its whole key.
+    /// Updates the last access of a key with an empty commit. One record counts for its whole key.
     pub(crate) fn note_read(&self, entry: &Entry) {
         if let Some(record) = entry.live.first()
             && self.must_note_read(&record.data)

@@ -65,8 +65,8 @@ enum Wanted {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// The state of a large set, without most records that have none of these members. `None` if the
-    /// command must read the whole key.
+    /// A partial entry of a large set. It has every record that may hold one of these members, and
+    /// few others. `None` if the command must read the whole key.
     pub(crate) fn part_with_members(
         &self,
         key: Key<'_>,
@@ -79,7 +79,7 @@ impl<H: Host> Keyspace<H> {
         self.part_with(key, &Wanted::Members(fingerprints))
     }
 
-    /// The same for the members that have a score in this range.
+    /// A partial entry for the members that have a score in this range.
     pub(crate) fn part_with_scores(&self, key: Key<'_>, range: Scores) -> Option<Entry> {
         let overlapping = self.part_with(key, &Wanted::Scores(range))?;
         // Another record may have a higher score for such a member, and that score counts.
@@ -142,9 +142,9 @@ impl LargeSet {
         summaries.truncate(at);
     }
 
-    /// Besides the wanted records, it takes those that an addition may use: the newest, the newest
-    /// with room, and the empty ones. `None` if the records differ in kind, or if one of them no
-    /// longer counts. Only all records together tell what such a key holds.
+    /// Makes an entry of the wanted records, and of those that an addition may use: the newest, the
+    /// newest with room, and the empty ones. `None` if the records differ in kind, or if one of
+    /// them no longer counts. Only all records together tell what such a key holds.
     fn select<H: Host>(
         &self,
         wanted: &Wanted,

@@ -1,8 +1,8 @@
 //! Lets a script or a transaction read the records that it has created or edited on another node.
 //!
-//! A write does not wait for a slow owner (rule C1), and that owner may serve the next read. The batch
-//! would then miss a field that it has written, or leave a provisional expiry on its key. Edits to a
-//! snapshot are not noted, and never change such an expiry.
+//! A write does not wait for a slow owner (rule C1), and that owner may serve the next read. The
+//! batch would then miss a field that it has written, or leave a provisional expiry on its key.
+//! Edits to a snapshot are not tracked here; they never change a provisional expiry.
 
 use parking_lot::{MappedMutexGuard, MutexGuard};
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
@@ -48,8 +48,8 @@ impl<H: Host> Keyspace<H> {
             }
         }
         for (id, version) in missing {
-            // Unlike a fetch, a commit names a version. So it tells a late write from one that has
-            // ended with its record, or is lost with its node.
+            // Unlike a fetch, a commit names a version. So its outcome shows whether the write is
+            // only late, or is gone: ended with its record, or lost with its node.
             let probe = Commit {
                 key: id,
                 lifecycle: Lifecycle::Keep,

@@ -29,7 +29,7 @@ pub(crate) struct Lookup {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
     AnyRecord,
-    /// Each may have further members of a set.
+    /// For sets, because each record may have further members.
     AllRecords,
 }
 
@@ -48,7 +48,8 @@ impl FoundRecords {
         Self { records, may_lack: local.may_lack(), asked: now }
     }
 
-    /// The own records of a key. `None` if only a fetch can tell whether one of them has expired.
+    /// This node's records of a key. `None` if only a fetch can tell whether one of them has
+    /// expired.
     // Rule confirm-provisional (Q7).
     fn of_key<H: Host>(local: &LocalRecords<'_, H>, now: Time) -> Option<Self> {
         let found = Self::among(local, now, |_| true);
@@ -62,15 +63,17 @@ impl FoundRecords {
         !self.may_lack || needs == Needs::AnyRecord && !self.records.is_empty()
     }
 
-    /// A record without an expiry may expire with another record of its key.
+    /// True if the key has no record, or has expired. The end of one record can take others with
+    /// it, even those without an expiry.
     fn is_missing_or_expired(&self, now: Time) -> bool {
         let ended = self.records.iter().filter(|record| record.end() <= now).count();
         ended == self.records.len()
             || ended > 0 && Entry::new(self.records.clone(), now).has_expired
     }
 
-    /// The latest time up to `now` at which no record has ended since this node asked for them. Such
-    /// a record may have been prolonged meanwhile, and a write would end it for all nodes.
+    /// The time at which to evaluate the records: `now`, or just before the first record that has
+    /// expired during the fetch. Another node may have prolonged that record meanwhile, and a write
+    /// that took it for expired would end it on all nodes.
     // Rule silent-holder-loses-lease (Q3).
     fn time_to_judge(&self, now: Time) -> Time {
         let ends = self.records.iter().map(Record::end).filter(|end| self.asked < *end);
@@ -106,7 +109,8 @@ impl<H: Host> Keyspace<H> {
         Ok(by_name.into_iter().filter_map(with_kind).collect())
     }
 
-    /// The state of a key. Fails rather than call a key absent that may exist.
+    /// The state of a key. If the key may exist elsewhere, this fails instead of reporting it as
+    /// absent.
     // Rule unknown-is-not-absent (V16).
     pub(crate) async fn entry(&self, key: Key<'_>) -> Result<Entry> {
         self.entry_with(key, Needs::AnyRecord).await
@@ -130,14 +134,15 @@ impl<H: Host> Keyspace<H> {
         .await
     }
 
-    /// Fails while this node refuses writes. That may last for hours, so no command waits for its end.
+    /// Fails while this node refuses writes for lack of a majority. That may last for hours, so no
+    /// command waits for it to end.
     // Rule unknown-is-not-absent (V16).
     pub(crate) fn require_majority(&self, id: RecordId) -> Result<()> {
         if self.host().is_minority(id) { Err(KeyspaceError::NotReady) } else { Ok(()) }
     }
 
-    /// Gives up on a read before the client does. Every command begins with a read, so the write of
-    /// a client that has moved on does not begin late.
+    /// Gives up on a read before the client does. Every command begins with a read, so no write
+    /// begins after its client has given up.
     pub(crate) async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
         timeout(self.inner.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
     }
@@ -164,7 +169,8 @@ impl<H: Host> Keyspace<H> {
         if may_have_missed {
             local = Box::pin(self.fetch_missed(key.database, &hash)).await;
         }
-        // Even an owner forwards the creation of a key that must be absent (rule D14).
+        // Even an owner may lack a write of this batch, because it forwards the creation of a key
+        // that must be absent (rule D14).
         if let Some(found) = &local
             && self.scope.provisional.is_some()
             && Box::pin(self.lacks_own_write(key.database, &hash, &found.records)).await?
@@ -183,12 +189,13 @@ impl<H: Host> Keyspace<H> {
         Ok(Lookup { entry, is_certain })
     }
 
-    /// Asks the other owners for a key that this node lacks or has only as expired. Without their
-    /// answer, the own records count, early enough that the command does not fail.
+    /// Asks the other owners for a key that is missing or expired on this node. If they do not
+    /// answer within half of `resp.wait_max`, this node's records count, so that the command does
+    /// not fail.
     // Rule ask-after-silence (N6).
     async fn fetch_missed(&self, database: u8, hash: &KeyHash) -> Option<FoundRecords> {
         let fetch = self.fetch_once(database, hash.record_ids());
-        // A command may look up several times.
+        // The deadline counts from the arrival, because a command may look up several times.
         let until = self.arrived() + self.inner.settings.wait_max / 2;
         if let Ok(Ok(found)) = timeout_at(until, fetch).await {
             return Some(found);

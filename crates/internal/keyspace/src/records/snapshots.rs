@@ -1,9 +1,10 @@
 //! Lets a node without a copy run the waiting commands of a busy key without a round trip for each.
 //!
 //! The holder of the lease fetches the key once. This *snapshot* serves the commands that arrived
-//! before the fetch: any write that it lacks is concurrent with them. Their [deferred](Keyspace::may_defer)
-//! edits change the snapshot at once, and reach an owner as a group commit. Forwarded commits can
-//! overtake each other, so each record has only one on its way.
+//! before the fetch: any write that it lacks is concurrent with them. Their
+//! [deferred](Keyspace::may_defer) edits change the snapshot at once, and reach an owner together,
+//! as a *group commit*. Forwarded commits can overtake each other, so each record has only one
+//! commit on its way.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -38,8 +39,9 @@ impl<H: Host> Keyspace<H> {
         if snapshots.is_empty() { None } else { snapshots.get(&hash.0.key())?.upgrade() }
     }
 
-    /// False if the command must learn at once whether an owner refuses a write. With several keys, it
-    /// might go on to remove the source of that write.
+    /// False if the command must learn at once whether an owner refuses its write. That holds while
+    /// memory is full, and for a command with several keys, which might go on to remove the source
+    /// of the refused write.
     pub(crate) fn may_take_snapshot(&self) -> bool {
         self.scope.command.as_ref().is_some_and(|command| command.may_defer)
             && !self.scope.has_several_keys
@@ -79,8 +81,8 @@ impl<H: Host> Keyspace<H> {
         Some(shared.clone())
     }
 
-    /// The state of a key, if its snapshot serves this command. Otherwise it waits until the owners
-    /// have the edits of the snapshot, which may come from the same connection.
+    /// The state of a key, if its snapshot serves this command. Otherwise it returns `None` once
+    /// the owners have the edits of the snapshot, because those may come from the same connection.
     pub(crate) async fn read_snapshot(
         &self,
         shared: &SharedSnapshot,
@@ -144,7 +146,8 @@ impl<H: Host> Keyspace<H> {
             command.deferred().extend(draft.last.clone());
             return Ok(Attempt::Written);
         }
-        // A removal takes only the members that the version covers.
+        // Earlier edits finish first, because a removal takes only the members that its version
+        // covers.
         self.confirm_edits().await?;
         let commit = editing(&shared.lock().draft(record.id).record, edits);
         self.commit_to(record, commit).await
@@ -168,7 +171,8 @@ impl<H: Host> Keyspace<H> {
         delta.map(drop).map_err(|error| refusal(&error))
     }
 
-    /// Without this group, the record would expire at `old_end`.
+    /// Sends the unsent edits of a record as one commit, after the `earlier` commit. `old_end` is
+    /// when the record would expire without these edits.
     // Rule groups-in-order (Q6).
     async fn commit_group(
         self,
@@ -194,7 +198,8 @@ impl<H: Host> Keyspace<H> {
         }
         let may_have_expired = old_end <= self.now().plus(SKEW_MS_MAX);
         match self.attempt_of(&outcome) {
-            // The new expiry came too late. Any other end, such as a logout, follows the edits.
+            // The record may have expired before its new expiry arrived. Any other end, such as a
+            // logout, counts as coming after the edits.
             Ok(Attempt::Conflict) if sets_expiry && may_have_expired => {
                 Err(KeyspaceError::Unavailable)
             }
@@ -208,8 +213,9 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Call it after a write to this record that no snapshot has. All commands must see an addition,
-    /// and a write under a turn.
+    /// Closes the snapshots of a record after a write that has bypassed them. After an addition or
+    /// a write under a turn, they close for all commands. After any other write, they still serve
+    /// the commands that arrived before it.
     // Rule snapshot-serves-earlier (Q5).
     pub(crate) fn outdate_snapshot(&self, id: RecordId, adds: bool) {
         let ids = *id.prefix_range().start()..=id.any_user();

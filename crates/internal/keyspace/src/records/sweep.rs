@@ -1,6 +1,6 @@
-//! Removes expired keys and empty records. Reads ignore them already; this frees their memory and
-//! announces their expiry. It also ends keys whose deletion has arrived late, and prolongs those
-//! that would end before their expiry.
+//! Removes expired keys and empty records. Reads ignore them already; the sweep frees their memory
+//! and announces their expiry. It also ends records whose predecessor was deleted, and prolongs
+//! keys whose records would end before their expiry.
 
 use std::collections::BTreeSet;
 
@@ -62,7 +62,7 @@ pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {
 /// What this node should end.
 #[derive(Default)]
 struct Due {
-    /// Records that continue a key which was deleted, as beyond a partition.
+    /// Records whose predecessor was deleted, for example beyond a partition.
     deleted: Vec<Record>,
     /// Databases and names with records that have expired, are empty, or must be prolonged.
     keys: BTreeSet<(u8, Vec<u8>)>,
@@ -93,7 +93,8 @@ impl<H: Host> Keyspace<H> {
 
     pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
         let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
-        // Rule unknown-is-not-absent (V16): an end would win over the expiry of the majority.
+        // Rule unknown-is-not-absent (V16): the majority may have prolonged the key, and an end
+        // from here would win over that.
         if !is_certain {
             return Ok(());
         }
@@ -112,7 +113,7 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
-/// True if no addition can be on its way to the record, should it be empty.
+/// True if the last write is so old that no addition can be on its way to an empty record.
 fn is_abandoned(data: &RecordData, now: Time) -> bool {
     now.since(data.version.newest().time()) >= 2 * EMPTY_REUSED_MS
 }

@@ -20,7 +20,8 @@ use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
     /// Moves the content of records whose life ends before their key expires. A write in the
-    /// milliseconds between copy and end is lost; a deletion wins.
+    /// milliseconds between the copy and the end of the old record is lost. A deletion in that time
+    /// also deletes the copy.
     pub(crate) async fn prolong(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         let Some(kind) = entry.kind() else { return Ok(()) };
         let is_due = |it: &&Record| ends_early(&it.data, it.role, entry.now);

@@ -81,8 +81,8 @@ impl<H: Host> Keyspace<H> {
         self.purge(key, entry).await
     }
 
-    /// Brings the new markers of a key to all owners. Otherwise an owner could serve the old value
-    /// after the reply to a dropped write.
+    /// Waits until all owners have the recent deletion markers of a key. Otherwise an owner could
+    /// still serve the old value after the reply to a dropped write.
     async fn confirm_markers(&self, entry: &Entry) {
         for marker in &entry.markers {
             if entry.now.since(marker.created()) < MARKER_SPREADS_MS {
@@ -106,7 +106,8 @@ impl<H: Host> Keyspace<H> {
         Ok(entry)
     }
 
-    /// Creates a record. If an attempt seems to fail, there may be two, unless it adds.
+    /// Creates a record. It tries again after an unconfirmed attempt, which may leave two records.
+    /// Content with an addition gets only one attempt, because it would count twice.
     pub(crate) async fn create(&self, new: NewRecord<'_>) -> Result<()> {
         if adds(&new.content) {
             return self.create_within(&new, COMMIT_TIMEOUT).await.map(drop);
@@ -132,7 +133,7 @@ impl<H: Host> Keyspace<H> {
         if created != Err(KeyspaceError::Unavailable) {
             return created;
         }
-        // It may have been forwarded to an owner that has crashed.
+        // The creation may have been forwarded to an owner that has crashed.
         let created = Box::pin(self.create_sole_again(&new, first)).await;
         if new.key.database == DATABASES
             && !matches!(created, Ok(Creation::Done(id, _)) if id == first)
@@ -147,7 +148,8 @@ impl<H: Host> Keyspace<H> {
         created
     }
 
-    /// The second attempt. It is also refused if the attempt with the id `first` has taken effect.
+    /// The second attempt of [`create_sole`](Self::create_sole). An owner also refuses it if the
+    /// first attempt has taken effect, so it then looks for the record `first`.
     async fn create_sole_again(&self, new: &NewRecord<'_>, first: RecordId) -> Result<Creation> {
         let until = Instant::now() + COMMIT_TIMEOUT;
         while Instant::now() < until {
@@ -164,8 +166,8 @@ impl<H: Host> Keyspace<H> {
                 }
                 return Ok(Creation::Done(first, own.data.version.clone()));
             }
-            // The crashed owner may have sent the record that is in the way to only some of the
-            // others. They compare their copies once it is suspected.
+            // A record is in the way, but this node cannot see it: the crashed owner may have sent
+            // it to only some owners. They compare their copies once they suspect that owner.
             tokio::time::sleep(LOOKUP_RETRY_INTERVAL).await;
         }
         Err(KeyspaceError::Unavailable)
@@ -193,7 +195,7 @@ impl<H: Host> Keyspace<H> {
         self.create_as(new.random_id(), new, timeout).await
     }
 
-    /// The same with this id for the record.
+    /// Like [`create_within`](Self::create_within), with a given id for the record.
     async fn create_as(
         &self,
         id: RecordId,
@@ -210,7 +212,7 @@ impl<H: Host> Keyspace<H> {
         self.commit_creation(new.key, id, &edits, timeout).await
     }
 
-    /// Edits a record. The edits may be repeated, unless one adds.
+    /// Edits a record. Unless they include an addition, the edits may be applied twice.
     pub(crate) async fn edit(&self, record: &Record, mut edits: Vec<Edit>) -> Result<Attempt> {
         if self.scope.provisional.is_some()
             && let Some(key) = Key::of(&record.data)
@@ -227,7 +229,8 @@ impl<H: Host> Keyspace<H> {
         self.commit_to(record, editing(record, edits)).await
     }
 
-    /// Makes only one attempt, because a second one could overtake the next command.
+    /// Starts a commit, and leaves the wait for the other owners to the reply. It makes only one
+    /// attempt, because a second one could overtake the next command.
     async fn defer(&self, record: &Record, commit: Commit) -> Result<Attempt> {
         let keys = self.plain();
         let mut edit = async move { keys.commit_once(commit).await }.boxed();
@@ -260,7 +263,8 @@ impl<H: Host> Keyspace<H> {
         self.finish_write(id, adds, &outcome)
     }
 
-    /// Makes a second attempt after an owner has failed, unless an edit adds.
+    /// Sends a commit, and repeats it once if an owner has failed. A commit with an addition is
+    /// never repeated.
     pub(crate) async fn commit_with_retry(&self, commit: Commit) -> CommitOutcome {
         if !adds(&commit.edits) {
             let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
@@ -271,7 +275,7 @@ impl<H: Host> Keyspace<H> {
         Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await
     }
 
-    /// Makes one attempt.
+    /// Sends a commit, and never repeats it.
     pub(crate) async fn commit_once(&self, commit: Commit) -> Result<Attempt> {
         let (id, adds) = (commit.key, adds(&commit.edits));
         let outcome = self.host().commit(commit, COMMIT_TIMEOUT).await;
@@ -286,8 +290,8 @@ impl<H: Host> Keyspace<H> {
         self.attempt_of(outcome)
     }
 
-    /// Adds fields or members to `record`, else to an empty record or a new one, which gets the
-    /// expiry of the key.
+    /// Adds fields or members to `record`. Without `record`, it reuses an empty record or creates
+    /// one. The record gets the expiry of the key.
     pub(crate) async fn add(
         &self,
         (key, kind): (Key<'_>, Kind),
@@ -306,7 +310,7 @@ impl<H: Host> Keyspace<H> {
         if record.expiry() != expiry && !stores_no_expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
-        // Removed fields must not use up the names. Rule overflow-registers (A6).
+        // Removed fields must not use up the attribute names. Rule overflow-registers (A6).
         let limits = self.inner.settings.session_limits.for_records();
         if let Some(edit) = record.data.begin_overflow(&limits) {
             content.insert(0, edit);
@@ -350,19 +354,20 @@ impl<H: Host> Keyspace<H> {
         context: VersionVector,
         reason: EndReason,
     ) -> Result<Attempt> {
-        // The record may be a lock that guards these edits. The reply reports their failure.
+        // The record may be a lock that guards the deferred edits of this command, so they finish
+        // first. If they fail, the reply reports that.
         let _ = self.confirm_edits().await;
         self.forget_write(id);
         let commit = ending(id, context, reason);
         match self.commit_once(commit.clone()).await {
-            // It may have been forwarded to an owner that has crashed. A repeated renaming would
-            // take the first one for that of another command.
+            // The commit may have been forwarded to an owner that has crashed. A renaming is not
+            // repeated: it would mistake its own first attempt for the end by another command.
             Err(KeyspaceError::Unavailable) if reason != RENAMED => self.commit_once(commit).await,
             attempt => attempt,
         }
     }
 
-    /// Ends a record that no longer counts, without waiting. If that fails, the next write does it.
+    /// Ends a record that no longer counts, without waiting. If that fails, the next write ends it.
     pub(crate) fn start_ending(&self, record: &Record) {
         self.start_ending_id(record.id, record.data.version.clone());
     }
@@ -373,8 +378,8 @@ impl<H: Host> Keyspace<H> {
         self.outdate_snapshot(id, false);
     }
 
-    /// Ends the records of a key that may yet return from a log. They are older than a restart, so a
-    /// record that another node creates at this moment stays.
+    /// Ends the records of a key that a session log may yet restore. It ends only records that are
+    /// older than a restart, so a record that another node creates at this moment stays.
     // Rule unrestored-is-not-absent (J7).
     pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
         let commit = KeyHash::of(key).ending_all(now.minus(2 * SKEW_MS_MAX));
@@ -427,7 +432,8 @@ const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Comm
     }
 }
 
-/// An owner would take larger edits for a violation of the protocol.
+/// Fails for edits that are too large to send. An owner would take them for a violation of the
+/// protocol.
 fn check_size(edits: &[Edit]) -> Result<()> {
     if edits.len() <= EDITS_MAX
         && edits.iter().map(Edit::size_bytes).sum::<usize>() <= EDIT_BYTES_MAX

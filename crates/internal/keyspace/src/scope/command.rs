@@ -1,7 +1,8 @@
-//! Lets the next command for a key run while the edits of earlier ones are on their way.
+//! The state of one command: its turns, and its *deferred* edits.
 //!
-//! An owner applies an edit at once, so its next command reads the result. Only the reply and the end
-//! of a lease must wait for the other owners. Creations and ends always wait.
+//! A deferred edit is still on its way to the other owners while the next command for its key runs.
+//! An owner applies an edit at once, so that command reads the result. Only the reply and the end
+//! of a lease must wait for the other owners. Creations and ends are never deferred.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -24,12 +25,13 @@ use crate::types::Kind;
 /// Which turns the commands of a handle take.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum TurnPolicy {
-    /// None: the commands are those of the node, of an operator or of a move.
+    /// No turns: the commands come from the node itself, an operator, or a move from or to a Redis.
     #[default]
     None,
     /// A command whose reply can decide something takes the turn of its key.
     EachCommand,
-    /// None: their script or transaction has taken turns, and further ones would break the order.
+    /// No further turns: the script or transaction has taken its turns. More would break the order
+    /// in which all nodes take them.
     Held,
 }
 
@@ -37,7 +39,7 @@ pub(crate) enum TurnPolicy {
 #[derive(Default)]
 pub(crate) struct CommandState {
     arrived: Option<Instant>,
-    /// The keys whose turns it has.
+    /// The keys whose turns the command has.
     turns: Mutex<Vec<KeyHash>>,
     has_missed_turn: AtomicBool,
     pub(crate) may_defer: bool,
@@ -63,7 +65,7 @@ impl<H: Host> Keyspace<H> {
         self.with_scope(Scope { command: Some(Arc::new(state)), ..self.scope.clone() })
     }
 
-    /// When the command reached this node; now, for a command of the node itself.
+    /// When the command reached this node. For a command of the node itself, the present time.
     pub(crate) fn arrived(&self) -> Instant {
         match self.scope.command.as_deref() {
             Some(CommandState { arrived: Some(arrived), .. }) => *arrived,
@@ -71,7 +73,7 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// True for the command of a client that is no part of a script, and has no turn.
+    /// True for a client's command that runs outside of a script and has no turn.
     pub(crate) fn is_single_without_turn(&self) -> bool {
         let Some(command) = &self.scope.command else { return false };
         self.scope.turns == TurnPolicy::EachCommand && command.turns().is_empty()
@@ -97,7 +99,7 @@ impl<H: Host> Keyspace<H> {
         self.scope.command.as_ref().is_some_and(|command| command.has_missed_turn.load(Relaxed))
     }
 
-    /// The error for a turn that has not come.
+    /// Notes that the turn of this command has not come, and returns the error for that.
     pub(crate) fn miss_turn(&self) -> KeyspaceError {
         if let Some(command) = &self.scope.command {
             command.has_missed_turn.store(true, Relaxed);
@@ -105,8 +107,10 @@ impl<H: Host> Keyspace<H> {
         KeyspaceError::NotReady
     }
 
-    /// True if the command need not wait for these edits. It cannot start again when
-    /// their record ends. So the write of a session waits, and so does an edit that races an expiry.
+    /// True if the command may go on before the owners have these edits. A deferred edit cannot be
+    /// retried if its record has ended. So two kinds of edit are never deferred: a write to a
+    /// string or a hash without the turn of its key, such as the write of a session, and an edit
+    /// that races an expiry.
     pub(crate) fn may_defer(&self, record: &Record, edits: &[Edit]) -> bool {
         let Some(command) = &self.scope.command else { return false };
         let sets_expiry = edits.iter().any(|edit| edit.name().as_str() == EXPIRES_AT);
@@ -123,7 +127,7 @@ impl<H: Host> Keyspace<H> {
         command.may_defer && is_safe && record::is_lasting(&record.data)
     }
 
-    /// True if this node applies or refuses an edit of the record at once.
+    /// True if this node would apply or refuse an edit of the record at once, and not forward it.
     // Rule owners-write (N2).
     pub(crate) fn executes(&self, record: &Record) -> bool {
         self.host().read_own_copies(record.id, |node| {

@@ -1,18 +1,22 @@
 //! Keeps a key from staying without the expiry that a script or a transaction is about to give it.
 //!
-//! Their commands take effect one by one, and the node may crash between `INCR` and `EXPIRE`. So a
-//! write that would leave a key without an expiry stores a *provisional* one, which the later
-//! commands of the batch do not see. A key that had no expiry before gets no provisional one.
+//! The commands of such a *batch* take effect one by one, and the node may crash between `INCR` and
+//! `EXPIRE`. So a write that would leave a key without an expiry stores a *provisional* one, which
+//! the later commands of the batch do not see. A key that already exists without an expiry gets no
+//! provisional one.
 //!
-//! A transaction knows its expiries beforehand, and uses those. A script does not. Its new keys
-//! expire with its turns, so after a crash the next script finds none of them. At its end, the
-//! script removes the provisional expiries that are left. It fails unless the owners learn of that in
-//! time, because another node may otherwise have ended a key with the script's writes in it. These
-//! expiries are marked in their records. No other client copies them: the script would miss the copy.
-//! And a node asks the other owners before it lets one pass: its own copy may lack the removal.
+//! A transaction knows its expiries beforehand, and uses those. A script does not, so its new keys
+//! expire with its turns. After a crash, the next script then finds none of them. At its end, a
+//! script removes the provisional expiries that are left. It fails unless the owners learn of that
+//! in time, because another node may otherwise have ended a key with the script's writes in it.
 //!
-//! The expiry may also come first: `SET EX` is refused for lack of memory, or a key that the batch has
-//! read is purged or evicted. The next `INCR` then creates the key, with the *expected* expiry.
+//! The provisional expiry of a script's new key has a mark in the record. No other client copies a
+//! marked expiry, because the script would miss the copy. A node asks the other owners before it
+//! lets such a key expire, because its own copy may lack the removal of the expiry.
+//!
+//! A batch may also lose a key whose expiry it knows: `SET EX` is refused for lack of memory, or a
+//! key that the batch has read is purged or evicted. The next `INCR` then creates the key with that
+//! *expected* expiry.
 
 use std::collections::BTreeMap;
 
@@ -41,10 +45,12 @@ pub(crate) struct Provisional {
     of_new_keys: Option<Time>,
     /// The expiries that the remaining commands of a transaction will set.
     planned: BTreeMap<Name, Time>,
-    /// An entry counts only while its key has exactly this expiry. So the entry does no harm if its
-    /// write has failed, or if another command has set an expiry since.
+    /// The provisional expiries that the batch has stored. One counts only while its key has
+    /// exactly that expiry. So it does no harm if its write has failed, or another command has set
+    /// an expiry since.
     pub(crate) given: BTreeMap<Name, GivenExpiry>,
-    /// The expiries that the batch has last read or tried to write, unless it has removed the key.
+    /// For each key, the expiry that the batch has last read or tried to write. Removing a key
+    /// drops it.
     expected: BTreeMap<Name, Time>,
     pub(crate) own_writes: OwnWrites,
 }
@@ -81,7 +87,8 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Notes the expiry with which a later command of the batch creates the key, should it be absent.
+    /// Notes the expected expiry of a key. If a later command of the batch has to create the key,
+    /// the key gets this expiry.
     pub(crate) fn expect_expiry(&self, key: Key<'_>, time: Time) {
         let Some(mut provisional) = self.provisional() else { return };
         if time == NEVER {
@@ -91,14 +98,15 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// The same for a key that a command has read.
+    /// Expects the expiry that a command has just read.
     pub(crate) fn expect_expiry_of(&self, key: Key<'_>, entry: &Entry) {
         if self.scope.provisional.is_some() && entry.exists() {
             self.expect_expiry(key, self.expiry_of(key, entry));
         }
     }
 
-    /// The expiry of a key as commands see it. An absent key has the expected one.
+    /// The expiry of a key as the commands of this handle see it: their own provisional expiry
+    /// counts as none. An absent key has the expected expiry.
     pub(crate) fn expiry_of(&self, key: Key<'_>, entry: &Entry) -> Time {
         let Some(provisional) = self.provisional() else { return entry.expiry() };
         if !entry.exists() {
@@ -110,7 +118,8 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// What a write stores that is to leave the key with the expiry `wanted`.
+    /// The expiry that a write must store if its command asks for `wanted`. In a batch, a
+    /// provisional expiry may stand in for [`NEVER`].
     pub(crate) fn expiry_to_store(&self, key: Key<'_>, entry: &Entry, wanted: Time) -> Time {
         self.expect_expiry(key, wanted);
         let Some(mut provisional) = self.provisional() else { return wanted };
@@ -138,7 +147,7 @@ impl<H: Host> Keyspace<H> {
         time
     }
 
-    /// What a write of fields or members stores. It leaves the expiry as it is.
+    /// The expiry that a write of fields or members must store, so that the key keeps its expiry.
     pub(crate) fn expiry_to_keep(&self, key: Key<'_>, entry: &Entry) -> Time {
         if self.expires_with_other_script(key, entry) {
             return NEVER;
@@ -176,8 +185,8 @@ impl<H: Host> Keyspace<H> {
             && provisional.given.values().any(|given| given.time == record.expiry())
     }
 
-    /// Call it when a key has got a real expiry. That saves the read at the end of a script. Fails if
-    /// the script was too late.
+    /// Call it when a key has got a real expiry. That saves the read at the end of a script. Fails
+    /// if the provisional expiry may have passed first.
     pub(crate) fn forget_provisional(&self, key: Key<'_>) -> Result<()> {
         let Some(mut provisional) = self.provisional() else { return Ok(()) };
         match provisional.given.remove(&name_of(key)) {
@@ -186,8 +195,8 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Returns true if the new keys of a script had less time left than a lease before its renewal.
-    /// Further new keys then expire at `until`.
+    /// True if the provisional expiries of a script are due for renewal: they have no more time
+    /// left than a lease that is due. From then on, new keys expire at `until`.
     pub(crate) fn advance_provisional(&self, until: Time) -> bool {
         let due =
             self.host().cluster_time().plus(LEASE_MS - LEASE_RENEWED_AFTER.as_millis() as u64);
