@@ -304,8 +304,9 @@ impl Withdrawal {
         // of this one. It may be the lower side once it has noticed their loss.
         let may_count_this_side =
             nodes + self.settled_reach.processes.len() > self.settled_reach.expected;
-        // Visitors still carry the tokens that this node signed before it lost members. The other
-        // side may withdraw for those: if they name a higher side, or if it accepts plain tokens.
+        // Visitors still carry the tokens that this node signed before it lost members. Those
+        // tokens could make the other side withdraw too, and then no node is ready. That happens if
+        // they name a higher side, or if the other side accepts plain tokens.
         let may_withdraw_too = other.is_lasting
             || self.highest_side_before_loss.is_some_and(|former| !other.outranks(&former));
         // Both doubts end once the other side has had time to notice the split.

@@ -232,7 +232,7 @@ impl LogControl {
         stores.handle_log_progress();
     }
 
-    /// Does what was asked for, and at least `scope`.
+    /// Flushes `scope`, or more if the log's summary has changed.
     pub(super) fn write(&self, writer: &mut Writer, stores: &impl Stores, scope: Scope) {
         let mut state = self.state.lock();
         state.wants_sync = false;

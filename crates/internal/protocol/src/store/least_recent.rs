@@ -10,10 +10,11 @@ use super::Store;
 use super::entry::Entry;
 use super::sorted_list::SortedList;
 
-/// A search keeps one of this many sessions, so an eviction costs the same in a slot of any size.
+/// A search keeps the oldest 1/32 of a slot as candidates for eviction. So an eviction costs the
+/// same in a slot of any size.
 const SESSIONS_PER_CANDIDATE: usize = 32;
 
-/// It keeps this many more, so that a small slot is not searched for each eviction.
+/// A search keeps this many more, so that a small slot is not searched for each eviction.
 const CANDIDATES_MIN: usize = 4;
 
 /// Sessions of the same user that are examined for a later use. Only shared accounts and large sets
