@@ -227,10 +227,7 @@ impl Replica {
     /// A node that has not heard of the last use of a session yet may then forget the session too
     /// early.
     pub fn advance_clock(&self, by: Duration) {
-        let driver = &self.shared.driver;
-        driver.clock.advance(by);
-        driver.peers.cluster().liveness.forget_offsets();
-        driver.idle_period.end();
+        self.shared.driver.advance_clock(by);
     }
 }
 

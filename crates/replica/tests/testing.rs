@@ -8,6 +8,7 @@ use axum::http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use axum::response::AppendHeaders;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use futures_util::FutureExt as _;
 use replica::testing::{Browser, cluster};
 use replica::{Ack, AuthUser, Counter, Health, Replica, Session, SessionLayer};
 
@@ -155,6 +156,20 @@ async fn the_clocks_of_a_cluster_move_together() {
     for node in &nodes {
         assert!(!matches!(node.health(), Health::Unhealthy { .. }), "{}", node.health());
     }
+}
+
+/// After a real pause, the read would wait for the crashed node.
+#[tokio::test]
+async fn a_move_of_the_clock_is_no_pause() {
+    let [first, second] = cluster().await.unwrap();
+    let mut ada = Browser::signed_in(&first, "ada").await.unwrap();
+    let app = Router::new()
+        .route("/", get(async |AuthUser(user): AuthUser| user.to_string()))
+        .layer(SessionLayer::new(&first));
+    drop(second);
+    first.advance_clock(Duration::from_secs(10));
+    let page = ada.get(&app, "/").now_or_never().expect("the read asks no other node");
+    assert_eq!(page.body(), "ada");
 }
 
 #[tokio::test]

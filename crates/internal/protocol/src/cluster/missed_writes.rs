@@ -67,6 +67,15 @@ impl Cluster {
         has_resumed
     }
 
+    pub(crate) fn handle_skipped_time(&mut self, now: Time) {
+        // A tick on another thread may have taken the step for a pause already.
+        self.awaited_members.clear();
+        if let Some(silence) = &mut self.silence {
+            silence.handle_heartbeat(now);
+            silence.handle_tick(now);
+        }
+    }
+
     /// A pause or a refusal has ended.
     pub(crate) fn await_members(&mut self, absence: Absence, now: Time) {
         let has_new_link = absence == Absence::Refusal;

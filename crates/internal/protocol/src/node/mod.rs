@@ -183,6 +183,11 @@ impl Node {
         self.cluster.handle_heartbeat(from, now);
     }
 
+    /// A test has moved the clock forward. That is no pause: no write has happened meanwhile.
+    pub fn handle_skipped_time(&mut self, now: Time) {
+        self.cluster.handle_skipped_time(now);
+    }
+
     /// The transport has measured the round trip to a peer, in milliseconds.
     // Rule ack-level (C1).
     pub fn handle_round_trip(&mut self, peer: Incarnation, round_trip_ms: u64) {

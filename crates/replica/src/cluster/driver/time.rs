@@ -40,6 +40,13 @@ impl Driver {
         }
     }
 
+    #[cfg(feature = "testing")]
+    pub(crate) fn advance_clock(&self, by: std::time::Duration) {
+        self.clock.advance(by);
+        self.peers.cluster().liveness.forget_offsets();
+        self.call_all(protocol::Node::handle_skipped_time);
+    }
+
     // Rule monotonic-time (H2).
     pub(super) fn adjust_clock(&self) {
         let others = {
