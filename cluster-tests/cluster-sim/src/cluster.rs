@@ -111,6 +111,7 @@ pub(crate) struct Host {
     pub(crate) sync_time: Duration,
     pub(crate) wall_ahead_ms: i64,
     has_passed_probe: bool,
+    is_switched_off: bool,
     boots: u64,
     starts: usize,
     process: Option<Arc<Process>>,
@@ -248,6 +249,11 @@ impl Cluster {
         hosts.keys().copied().filter(|node| hosts[node].process.is_some()).collect()
     }
 
+    /// True from a power loss until the next start. The machine then refuses no connection.
+    pub(crate) fn is_switched_off(&self, node: usize) -> bool {
+        self.host(node, |host| host.is_switched_off)
+    }
+
     pub(crate) fn any_running(&self) -> usize {
         fastrand::choice(self.running()).expect("a node runs")
     }
@@ -286,6 +292,7 @@ impl Cluster {
         self.host(node, |host| {
             ensure!(host.process.is_none(), "{name} is running");
             host.starts += 1;
+            host.is_switched_off = false;
             let folder = PathBuf::from(format!("{name}.{}", host.starts));
             let machine = Machine::new(&name);
             machine.set_address(address.ip());
@@ -325,6 +332,7 @@ impl Cluster {
             self.host(node, |host| {
                 host.disk = disk;
                 host.boots += u64::from(end == End::PowerLoss);
+                host.is_switched_off = end == End::PowerLoss;
                 host.process = None;
                 host.has_passed_probe = false;
             });

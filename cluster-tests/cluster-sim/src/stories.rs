@@ -27,8 +27,12 @@ const MIN_READY: Duration = Duration::from_secs(20);
 
 /// Starts a healthy cluster, and returns its nodes in a random order.
 pub(crate) fn form(cluster: &Cluster, count: usize) -> Result<Vec<usize>> {
+    form_behind(cluster, count, TRAFFIC.routing)
+}
+
+fn form_behind(cluster: &Cluster, count: usize, routing: Routing) -> Result<Vec<usize>> {
     cluster.set("cluster.return_within", format!("{RETURN_WITHIN:?}"));
-    cluster.set("node.drain_grace", "7s");
+    cluster.set("node.drain_grace", routing.drain_grace());
     cluster.form(count)?;
     Ok(shuffled(0..count))
 }
@@ -63,13 +67,15 @@ pub(crate) fn oldest(cluster: &Cluster) -> Result<usize> {
 }
 
 /// Each of three nodes stops once its replacement is in the balancer.
-pub(crate) fn rolling_deploy(cluster: &Cluster) -> Result<Report> {
-    let nodes = form(cluster, 3)?;
-    with_crowd(cluster, TRAFFIC, |balancer| {
+pub(crate) fn rolling_deploy(cluster: &Cluster, routing: Routing) -> Result<Report> {
+    let nodes = form_behind(cluster, 3, routing)?;
+    with_crowd(cluster, Traffic { routing, ..TRAFFIC }, |balancer| {
         for (new, old) in (3..).zip(nodes) {
             cluster.start(new)?;
+            let is_ready = || cluster.is_ready(new).then_some(());
+            wait_for_within("the new node is ready", HEALS_WITHIN, SECOND, is_ready)?;
             let is_up = || balancer.up_for(new);
-            wait_for_within("the new node is ready", HEALS_WITHIN, SECOND, is_up)?;
+            wait_for_within("the balancer takes the new node", LONG, SECOND, is_up)?;
             cluster.end(&[old], End::Sigterm)?;
         }
         Ok(())
@@ -101,9 +107,13 @@ pub(crate) fn full_stop(cluster: &Cluster) -> Result<Report> {
 }
 
 /// One machine loses power, and boots again when the others have given it up.
-pub(crate) fn crash_and_return(cluster: &Cluster, count: usize) -> Result<Report> {
-    let node = form(cluster, count)?[0];
-    with_crowd(cluster, TRAFFIC, |_| {
+pub(crate) fn crash_and_return(
+    cluster: &Cluster,
+    count: usize,
+    routing: Routing,
+) -> Result<Report> {
+    let node = form_behind(cluster, count, routing)?[0];
+    with_crowd(cluster, Traffic { routing, ..TRAFFIC }, |_| {
         cluster.end(&[node], End::PowerLoss)?;
         sleep(LONG);
         cluster.start(node)

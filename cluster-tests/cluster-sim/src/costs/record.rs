@@ -12,7 +12,8 @@ const RECORD: &str = "cluster-tests/cluster-sim/costs.txt";
 
 const HEAD: &str = "\
 # What each fault costs a visitor. Written by `cargo x cluster-sim costs --record`.
-# % of users signed out, % of requests that fail, lost writes, undone logouts, s without a ready node
+# % of users signed out, % of users with an error or a wait over 5 s, % of requests that fail,
+# lost writes, undone logouts, s without a ready node
 ";
 
 /// The only table of this page is generated.
@@ -89,11 +90,12 @@ fn read(path: &str) -> Result<String> {
         .with_context(|| format!("cannot read {path}; use `cargo x cluster-sim`"))
 }
 
-fn describe(Figures([signed_out, failed, writes, logouts, outage]): Figures) -> String {
+/// Leaves the failed requests out: each of them has disrupted a user.
+fn describe(Figures([signed_out, disrupted, _, writes, logouts, outage]): Figures) -> String {
     let mut lines = Vec::new();
     for (figure, text) in [
         (signed_out, format!("{} signed out", percent(signed_out))),
-        (failed, format!("{} fail", percent(failed))),
+        (disrupted, format!("{} disrupted", percent(disrupted))),
         (writes, format!("{} lost", count(writes, "write"))),
         (logouts, format!("{} undone", count(logouts, "logout"))),
         (outage, format!("{outage:.0} s down")),

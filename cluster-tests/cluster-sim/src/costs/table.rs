@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
+use super::figures::Figures;
 use crate::cluster::{Cluster, Mode, Site};
 use crate::crowd::{Report, Routing, Traffic};
 use crate::scenario::SECOND;
@@ -41,20 +42,27 @@ const MACHINES: &str = "Machines";
 const CUT_OFF: &str = "One of three is cut off";
 const TWO_NODES: &str = "Two nodes";
 
-pub(super) const ROWS: [Row; 15] = [
+pub(super) const ROWS: [Row; 17] = [
     Row {
         name: "deploy",
         group: ROUTINE,
         title: "a rolling deploy",
         has_two_nodes: false,
-        tell: stories::rolling_deploy,
+        tell: |cluster| free_of_cost(stories::rolling_deploy(cluster, Routing::Healthy)?),
+    },
+    Row {
+        name: "deploy-alb",
+        group: ROUTINE,
+        title: "the same behind an ALB",
+        has_two_nodes: false,
+        tell: |cluster| free_of_cost(stories::rolling_deploy(cluster, Routing::Alb)?),
     },
     Row {
         name: "scale-in",
         group: ROUTINE,
         title: "five nodes become two",
         has_two_nodes: true,
-        tell: stories::five_become_two,
+        tell: |cluster| free_of_cost(stories::five_become_two(cluster)?),
     },
     Row {
         name: "full-stop",
@@ -68,7 +76,14 @@ pub(super) const ROWS: [Row; 15] = [
         group: MACHINES,
         title: "one of three crashes and returns",
         has_two_nodes: false,
-        tell: |cluster| stories::crash_and_return(cluster, 3),
+        tell: |cluster| stories::crash_and_return(cluster, 3, Routing::Healthy),
+    },
+    Row {
+        name: "crash-alb",
+        group: MACHINES,
+        title: "the same behind an ALB",
+        has_two_nodes: false,
+        tell: |cluster| stories::crash_and_return(cluster, 3, Routing::Alb),
     },
     Row {
         name: "two-down",
@@ -103,7 +118,7 @@ pub(super) const ROWS: [Row; 15] = [
         group: CUT_OFF,
         title: "behind an ALB's checks, for 7 minutes",
         has_two_nodes: false,
-        tell: |cluster| cut_one_off(cluster, 3, Routing::SlowChecks, ALB_CYCLE),
+        tell: |cluster| cut_one_off(cluster, 3, Routing::Alb, ALB_CYCLE),
     },
     Row {
         name: "cut-unchecked",
@@ -124,7 +139,7 @@ pub(super) const ROWS: [Row; 15] = [
         group: TWO_NODES,
         title: "one crashes",
         has_two_nodes: true,
-        tell: |cluster| stories::crash_and_return(cluster, 2),
+        tell: |cluster| stories::crash_and_return(cluster, 2, Routing::Healthy),
     },
     Row {
         name: "two-cut",
@@ -175,6 +190,17 @@ impl Cell {
     }
 }
 
+/// Routine gets no margin and no second try, and no record can accept a cost.
+fn free_of_cost(report: Report) -> Result<Report> {
+    let is_free = Figures::of(&report) == Figures::default();
+    ensure!(
+        is_free,
+        "this must cost nothing, but {} users are disrupted, {report}",
+        report.disrupted
+    );
+    Ok(report)
+}
+
 fn cut_one_off(
     cluster: &Cluster,
     count: usize,
@@ -183,4 +209,18 @@ fn cut_one_off(
 ) -> Result<Report> {
     let nodes = stories::form(cluster, count)?;
     stories::cut_off(cluster, &nodes[..1], Traffic { routing, ..TRAFFIC }, length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routine_may_not_cost_a_single_user_or_request() {
+        let free = || Report { users: 1_000, requests: 100_000, ..Report::default() };
+        assert!(free_of_cost(free()).is_ok());
+        assert!(free_of_cost(Report { signed_out: 1, ..free() }).is_err());
+        assert!(free_of_cost(Report { disrupted: 1, ..free() }).is_err());
+        assert!(free_of_cost(Report { failed: 1, ..free() }).is_err());
+    }
 }

@@ -37,6 +37,8 @@ pub(crate) struct Report {
     pub(crate) users: usize,
     /// Users whom any node has taken for a guest.
     pub(crate) signed_out: usize,
+    /// Users who have got an error, or have waited for more than 5 s.
+    pub(crate) disrupted: usize,
     pub(crate) requests: usize,
     pub(crate) failed: usize,
     /// The successful writes of the users who are still signed in.
@@ -104,7 +106,10 @@ impl Audit<'_> {
         self.report.requests += browser.requests;
         self.report.failed += browser.failed_requests;
         self.report.signed_out += usize::from(browser.was_signed_out);
-        self.report.users += usize::from(!matches!(browser.stage, Stage::SigningIn));
+        if !matches!(browser.stage, Stage::SigningIn) {
+            self.report.users += 1;
+            self.report.disrupted += usize::from(browser.was_disrupted);
+        }
         match &browser.stage {
             Stage::SigningIn => Ok(()),
             Stage::Clicking | Stage::SigningOut => self.check_writes(browser),

@@ -17,29 +17,65 @@ use crate::withdrawals::WITHDRAWN;
 /// How often `/health` is asked. A balancer may ignore some of the answers.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-struct Checks {
+/// What differs between balancers.
+struct Behavior {
     /// Every such probe is a check.
     probes_apart: usize,
     /// This many failures in a row take a node out.
     fall: u8,
     /// This many successes in a row bring it back.
     rise: u8,
+    /// The wait for a machine that has lost power.
+    connect_timeout: Duration,
+    /// Whether a request goes to another node if its connection fails.
+    redispatches: bool,
 }
 
-/// The defaults of both balancers.
-const HAPROXY: Checks = Checks { probes_apart: 1, fall: 3, rise: 2 };
-const ALB: Checks = Checks { probes_apart: 15, fall: 2, rise: 5 };
+/// As in `configs/haproxy.cfg`.
+const HAPROXY: Behavior = Behavior {
+    probes_apart: 1,
+    fall: 3,
+    rise: 2,
+    connect_timeout: Duration::from_secs(2),
+    redispatches: true,
+};
+
+/// The defaults of an ALB. It answers a failed connection with 502 or 504.
+const ALB: Behavior = Behavior {
+    probes_apart: 15,
+    fall: 2,
+    rise: 5,
+    connect_timeout: Duration::from_secs(10),
+    redispatches: false,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Routing {
     /// Any node whose `/health` passes the checks of HAProxy.
     Healthy,
-    /// The same with the checks of an ALB.
-    SlowChecks,
+    /// The same behind an ALB.
+    Alb,
     /// A browser stays on its node while that passes the checks of HAProxy.
     Sticky,
     /// Any node that accepts a connection, as with nginx.
     Unchecked,
+}
+
+impl Routing {
+    /// The `node.drain_grace` that the manual advises.
+    pub(crate) const fn drain_grace(self) -> &'static str {
+        match self {
+            Self::Alb => "61s",
+            Self::Healthy | Self::Sticky | Self::Unchecked => "7s",
+        }
+    }
+
+    const fn behavior(self) -> Behavior {
+        match self {
+            Self::Alb => ALB,
+            Self::Healthy | Self::Sticky | Self::Unchecked => HAPROXY,
+        }
+    }
 }
 
 /// What `/health` has said.
@@ -110,7 +146,7 @@ impl<'a> Balancer<'a> {
     pub(super) fn check_health(&self, first_probe: usize, is_over: &AtomicBool) {
         let mut client = Client::new().with_timeout(SECOND);
         let mut outage_since = None;
-        let checks = if self.routing == Routing::SlowChecks { ALB } else { HAPROXY };
+        let behavior = self.routing.behavior();
         let mut probes = first_probe;
         while !is_over.load(Relaxed) {
             probes += 1;
@@ -121,8 +157,8 @@ impl<'a> Balancer<'a> {
                     self.readiness.lock().withdrawn.insert(node);
                 }
                 let is_ready = health.is_ok_and(|health| health.status == 200);
-                if probes.is_multiple_of(checks.probes_apart) {
-                    self.backends.lock().entry(node).or_default().note_check(is_ready, &checks);
+                if probes.is_multiple_of(behavior.probes_apart) {
+                    self.backends.lock().entry(node).or_default().note_check(is_ready, &behavior);
                 }
                 is_any_ready |= is_ready;
             }
@@ -138,8 +174,8 @@ impl<'a> Balancer<'a> {
         }
     }
 
-    /// Passes a request on, and over nodes that refuse the connection. `None` if there is no
-    /// response.
+    /// Passes a request on. A node that has ended gets requests until its checks fail. `None` if
+    /// there is no response.
     pub(super) fn forward(
         &self,
         client: &mut Client,
@@ -147,10 +183,12 @@ impl<'a> Balancer<'a> {
         last_node: Option<usize>,
         random: &mut Rng,
     ) -> Option<Exchange> {
-        let mut nodes = self.cluster.running();
-        if self.routing != Routing::Unchecked {
-            nodes.retain(|node| self.up_for(*node).is_some());
-        }
+        let behavior = self.routing.behavior();
+        let mut nodes = if self.routing == Routing::Unchecked {
+            self.cluster.running()
+        } else {
+            self.up_nodes()
+        };
         loop {
             let node = match last_node {
                 Some(node) if self.routing == Routing::Sticky && nodes.contains(&node) => node,
@@ -163,7 +201,15 @@ impl<'a> Balancer<'a> {
                     side.extend(self.side_of(node));
                     return Some(Exchange { sent, answered: Instant::now(), node, side, response });
                 }
-                Err(RequestError::NotSent(_)) => nodes.retain(|other| *other != node),
+                Err(RequestError::NotSent(_)) => {
+                    if self.cluster.is_switched_off(node) {
+                        sleep(behavior.connect_timeout);
+                    }
+                    if !behavior.redispatches {
+                        return None;
+                    }
+                    nodes.retain(|other| *other != node);
+                }
                 Err(RequestError::NoResponse(_)) => return None,
             }
         }
@@ -176,13 +222,13 @@ impl<'a> Balancer<'a> {
 }
 
 impl Backend {
-    fn note_check(&mut self, is_ready: bool, checks: &Checks) {
+    fn note_check(&mut self, is_ready: bool, behavior: &Behavior) {
         if is_ready == self.up_since.is_some() {
             self.opposite_checks = 0;
             return;
         }
         self.opposite_checks += 1;
-        if self.opposite_checks == if is_ready { checks.rise } else { checks.fall } {
+        if self.opposite_checks == if is_ready { behavior.rise } else { behavior.fall } {
             *self = Self { up_since: is_ready.then(Instant::now), opposite_checks: 0 };
         }
     }

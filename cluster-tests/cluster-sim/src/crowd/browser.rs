@@ -3,7 +3,7 @@
 //! It takes every cookie, and half of its pages have a form. So a node that takes the user for a
 //! guest signs that user out for good.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use test_support::client::{Client, CookieJar};
@@ -14,6 +14,9 @@ use crate::pages::USER;
 
 /// As long as nginx and an ALB wait for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A user takes a longer wait for a fault.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) enum Stage {
     SigningIn,
@@ -33,6 +36,8 @@ pub(super) struct Browser {
     pub(super) login: Option<Exchange>,
     /// True once any node has taken the user for a guest. The user then goes on as one.
     pub(super) was_signed_out: bool,
+    /// True once a request has failed, or has taken longer than [`PATIENCE`].
+    pub(super) was_disrupted: bool,
     pub(super) requests: usize,
     pub(super) failed_requests: usize,
     /// The successful writes. Each adds 1 to the counter of the session.
@@ -52,6 +57,7 @@ impl Browser {
             stage: Stage::SigningIn,
             login: None,
             was_signed_out: false,
+            was_disrupted: false,
             requests: 0,
             failed_requests: 0,
             writes: Vec::new(),
@@ -67,6 +73,7 @@ impl Browser {
     }
 
     pub(super) fn click(&mut self, balancer: &Balancer<'_>) {
+        let clicked = Instant::now();
         let may_sign_out = !self.was_signed_out;
         let has_succeeded = match self.stage {
             Stage::SigningIn => self.sign_in(balancer),
@@ -79,6 +86,7 @@ impl Browser {
         };
         self.requests += 1;
         self.failed_requests += usize::from(!has_succeeded);
+        self.was_disrupted |= !has_succeeded || clicked.elapsed() > PATIENCE;
     }
 
     fn sign_in(&mut self, balancer: &Balancer<'_>) -> bool {
