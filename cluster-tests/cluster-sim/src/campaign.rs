@@ -7,10 +7,8 @@ use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use rustix::thread::{CpuSet, sched_getaffinity};
 
+use crate::excuses::EXCUSED;
 use crate::run::{Run, pin_to};
-
-/// Begins the line with which a run tells its campaign of an excuse.
-const EXCUSED: &str = "excused: ";
 
 /// The end of a run.
 pub(crate) struct Outcome {
@@ -18,11 +16,6 @@ pub(crate) struct Outcome {
     excuses: BTreeSet<String>,
     simulated_s: f64,
     processor_s: f64,
-}
-
-/// Reports an exception to a promise that the manual names. A campaign counts these runs.
-pub(crate) fn print_excuse(excuse: &str) {
-    println!("{EXCUSED}{excuse}");
 }
 
 /// Prints each violation with the command that repeats it, then the sums.

@@ -24,6 +24,7 @@ use crate::network::{LOOPBACK, Network, PUBLIC, ROUTED, address_of, both_ways};
 use crate::process::{App, Process};
 
 pub(crate) use crate::name_server::Listing;
+pub(crate) use crate::process::Site;
 
 const SECRET: &str = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
 
@@ -66,17 +67,6 @@ impl fmt::Display for Mode {
             Self::PrimaryBackup => "primary-backup",
         })
     }
-}
-
-/// The application that the nodes serve.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Site {
-    #[default]
-    Library,
-    /// An application on the Redis port.
-    Port,
-    /// The same on three nodes with `cluster.without_majority = "refuse"`.
-    RefusingPort,
 }
 
 /// Why a running node misses the writes of the others.

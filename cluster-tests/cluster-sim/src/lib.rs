@@ -17,6 +17,8 @@
 //! crowd              browsers behind a balancer that reaches all sides of a split
 //! withdrawals        checks which nodes leave that balancer
 //! users              sessions that are checked after the faults
+//! choices            the times, nodes and variants that a seed chooses
+//! excuses            known exceptions to a promise, which a campaign counts
 //! warnings           what the nodes have logged
 //! cluster            starts and ends processes, and waits until they are healthy
 //! process            a replica and its service on one machine
@@ -29,10 +31,12 @@
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 mod campaign;
+mod choices;
 mod cluster;
 mod costs;
 mod crowd;
 mod deployments;
+mod excuses;
 mod key_storm;
 mod misconfigurations;
 mod mutants;

@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 use tower::ServiceExt as _;
 use virtual_os::Machine;
 
-use crate::cluster::Site;
 use crate::port::Port;
 use crate::{pages, port_pages};
 
@@ -24,6 +23,17 @@ use crate::{pages, port_pages};
 const RESET_DELAY: Duration = Duration::from_millis(50);
 
 type Call = Box<dyn FnOnce(App) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
+
+/// The application that the nodes serve.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Site {
+    #[default]
+    Library,
+    /// An application on the Redis port.
+    Port,
+    /// The same on three nodes with `cluster.without_majority = "refuse"`.
+    RefusingPort,
+}
 
 /// What a call finds in the process.
 #[derive(Clone)]

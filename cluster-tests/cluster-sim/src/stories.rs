@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use test_support::wait::wait_for_within;
 
+use crate::choices::{SECOND, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Isolation, Site};
 use crate::crowd::{self, Balancer, Report, Routing, Traffic};
-use crate::scenario::{SECOND, shuffled};
 
 pub(crate) const TRAFFIC: Traffic =
     Traffic { users: 150, login_interval: SECOND, write_percent: 10, routing: Routing::Healthy };

@@ -9,8 +9,8 @@ use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, HEALS_WITHIN, RETURN_WITHIN};
-use crate::scenario::SECOND;
 
 /// What the promises say of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::{IsOver, in_background};
 
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
 use crate::process::Process;
-use crate::scenario::SECOND;
 use crate::warnings;
 
 /// In `/health` and the log of a node that has withdrawn.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::figures::Figures;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, Mode, Site};
 use crate::crowd::{Report, Routing, Traffic};
-use crate::scenario::SECOND;
 use crate::stories::{self, LONG, TRAFFIC};
 
 /// An ALB takes a withdrawn node out, takes it back, and takes it out again within this time.

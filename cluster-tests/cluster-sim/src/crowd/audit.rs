@@ -12,9 +12,9 @@ use test_support::program::node_name;
 
 use super::balancer::{Exchange, Readiness};
 use super::browser::{Browser, Stage};
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, Isolation, Mode, Site};
 use crate::pages::STRANGER;
-use crate::scenario::SECOND;
 use crate::withdrawals::WITHDRAWN;
 
 /// Nodes wait for the holder of a lost session or write for `cluster.return_within`, and then for

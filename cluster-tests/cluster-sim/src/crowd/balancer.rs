@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use test_support::addresses::Nodes as _;
 use test_support::client::{Client, RequestError, Response};
 
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
-use crate::scenario::SECOND;
 use crate::withdrawals::WITHDRAWN;
 
 /// How often `/health` is asked. A balancer may ignore some of the answers.

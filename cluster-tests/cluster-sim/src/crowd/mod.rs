@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 pub(crate) use self::audit::{Report, Visits};
 pub(crate) use self::balancer::{Balancer, Routing};
 use self::browser::Browser;
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
-use crate::scenario::SECOND;
 
 const CLICK_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -22,10 +22,10 @@ use test_support::addresses::Nodes as _;
 use tracing::info;
 use virtual_os::{Machine, dns};
 
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, Site};
 use crate::orchestrator::{Orchestrator, Revision, Strategy};
 use crate::process::Process;
-use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use setup::{NODES_MAX, Seeds, Setup};
 
 /// A wait may last this much longer than `cluster.return_within`: three minutes with its default.

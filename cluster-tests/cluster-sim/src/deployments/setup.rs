@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use virtual_os::dns;
 
+use crate::choices::{SECOND, one_of};
 use crate::cluster::{Cluster, Listing, RETURN_WITHIN};
 use crate::name_server::own_name;
 use crate::orchestrator::Strategy;
-use crate::scenario::{SECOND, one_of};
 
 /// `scripts/chart.sh` renders these from the chart. An autoscaler or `kubectl scale` changes the
 /// number of their pods, and nothing else.

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use virtual_os::now;
 
 use super::workloads::{Effect, RIVALS, Workload};
+use crate::choices::shuffled;
 use crate::cluster::Cluster;
 use crate::port::{Port, Request, has_error};
-use crate::scenario::shuffled;
 
 /// All requests for one key, in the order in which they were sent.
 pub(super) struct History {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Fault;
 use super::burst::Call;
+use crate::choices::SECOND;
 use crate::cluster::Mode;
-use crate::scenario::SECOND;
 
 /// A running node gets a write that it has missed within this time. It also outlasts a lease.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(4);

@@ -15,9 +15,9 @@ use protocol::limits::NEWCOMER_MS;
 use test_support::wait::{IsOver, in_background};
 use virtual_os::now;
 
+use crate::choices::{SECOND, in_turn, one_of, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::network::Link;
-use crate::scenario::{SECOND, in_turn, one_of, up_to};
 use burst::History;
 use excuses::{Disruption, Excuses};
 use workloads::{LOGIN, WORKLOADS, Workload};

@@ -9,9 +9,9 @@ use test_support::wait::{IsOver, in_background};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::choices::{SECOND, shuffled};
 use crate::cluster::Cluster;
 use crate::port::{Answer, Port, Request};
-use crate::scenario::{SECOND, shuffled};
 
 /// Keys for each race.
 const KEYS: usize = 12;

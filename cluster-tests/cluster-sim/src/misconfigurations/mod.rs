@@ -17,10 +17,10 @@ use anyhow::{Context as _, Result, ensure};
 use tracing::info;
 use virtual_os::dns;
 
+use crate::choices::{SECOND, one_of};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, Mode, RETURN_WITHIN};
 use crate::network::both_ways;
 use crate::orchestrator::{Kind, Orchestrator, Revision, Strategy, fill};
-use crate::scenario::{SECOND, one_of};
 use table::{MISCONFIGURATIONS, Misconfiguration, Outage, SMALL_MEMORY};
 
 /// A misconfiguration stays at least this long: more than `limits.repair_interval`.

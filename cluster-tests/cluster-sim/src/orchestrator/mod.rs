@@ -11,8 +11,8 @@ use replica::config::ConfigError;
 use test_support::addresses::Nodes as _;
 use tracing::info;
 
+use crate::choices::shuffled;
 use crate::cluster::{Cluster, End, RETURN_WITHIN};
-use crate::scenario::shuffled;
 use visitors::Visitors;
 
 pub(crate) use visitors::{Asks, Kind, fill};

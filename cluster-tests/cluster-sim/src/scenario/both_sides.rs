@@ -10,7 +10,7 @@ use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 use test_support::wait::{IsOver, in_background, wait_for_within};
 
-use super::{SECOND, in_turn, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::users::{Users, visit};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use test_support::wait::wait_for_within;
 
-use super::{SECOND, one_of, up_to};
+use crate::choices::{SECOND, one_of, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::{Link, both_ways};
 use crate::users::{Users, visit};

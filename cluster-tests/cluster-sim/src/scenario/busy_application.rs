@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
 use crate::users::Users;
 use crate::warnings;

@@ -8,7 +8,7 @@ use test_support::resp::Reply;
 use test_support::wait::{IsOver, in_background};
 use tokio::time::Instant;
 
-use super::{SECOND, in_turn};
+use crate::choices::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::network::Link;
 use crate::port::{Answer, Request};

@@ -7,7 +7,7 @@ use replica::Register;
 use replica::keyspace::Key;
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, shuffled};
+use crate::choices::{SECOND, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::users::{Users, visit};
 use crate::warnings;

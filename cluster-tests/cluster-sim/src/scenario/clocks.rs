@@ -4,7 +4,7 @@ use std::thread::{scope, sleep};
 
 use anyhow::Result;
 
-use super::{SECOND, in_turn, one_of};
+use crate::choices::{SECOND, in_turn, one_of, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::process::App;
 use crate::users::Users;
@@ -93,7 +93,7 @@ pub(super) fn step_and_rollout(cluster: &Cluster) -> Result<()> {
 // Tests rule start-at-cluster-time (H5).
 pub(super) fn apart_from_the_start(cluster: &Cluster) -> Result<()> {
     let ahead_ms = one_of([150, 400, 60_000, TWO_HOURS_MS]);
-    for (node, sign) in super::shuffled(0..3).into_iter().zip([-1, 0, 1]) {
+    for (node, sign) in shuffled(0..3).into_iter().zip([-1, 0, 1]) {
         step(cluster, node, sign * ahead_ms);
     }
     cluster.form(3)?;

@@ -9,7 +9,7 @@ use test_support::client::{Client, CookieJar, Response};
 use test_support::program::node_name;
 
 use super::under_load::five_nodes;
-use super::{SECOND, one_of, shuffled};
+use crate::choices::{SECOND, one_of, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 
 /// One in ten has both copies on two given nodes of five.

@@ -9,7 +9,7 @@ use replica::keyspace::{Condition, Expiry, Key};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::{SECOND, shuffled};
+use crate::choices::{SECOND, shuffled};
 use crate::cluster::{Cluster, Mode};
 
 const NODES: usize = 10;

@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar};
 use test_support::wait::in_background;
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 
 /// Four for each action and node.

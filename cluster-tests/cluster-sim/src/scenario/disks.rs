@@ -5,7 +5,7 @@ use std::thread::sleep;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::users::visit;
 

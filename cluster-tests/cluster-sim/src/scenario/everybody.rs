@@ -12,7 +12,7 @@ use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, in_turn, up_to};
+use crate::choices::{SECOND, in_turn, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::{Users, visit};

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use replica::keyspace::{Condition, Expiry, Key};
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, up_to};
+use crate::choices::{SECOND, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use replica::keyspace::{Condition, ExpireIf, Expiry, Key, Keyspace, KeyspaceError, Ttl};
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, one_of, up_to};
+use crate::choices::{SECOND, one_of, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::Link;
 use crate::process::App;

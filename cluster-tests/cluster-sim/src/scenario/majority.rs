@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::program::node_name;
 
-use super::{SECOND, one_of, shuffled, up_to};
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::port::{Answer, Request};
 use crate::users::Users;

@@ -10,9 +10,9 @@ use test_support::client::Client;
 use test_support::program::node_name;
 
 use super::majority::{REFUSES_WITHIN, form};
-use super::{one_of, shuffled, up_to};
-use crate::campaign::print_excuse;
+use crate::choices::{one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
+use crate::excuses::print_excuse;
 
 const STEPS: usize = 6;
 

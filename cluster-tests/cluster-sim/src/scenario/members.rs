@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, in_turn, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::{Link, both_ways};
 use crate::users::Users;

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use anyhow::{Context as _, Result, ensure};
 use replica::{Counter, SessionId};
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
 use crate::users::visit;
 

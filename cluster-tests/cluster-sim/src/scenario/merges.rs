@@ -8,7 +8,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::wait_until;
 
-use super::{SECOND, shuffled, up_to};
+use crate::choices::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
@@ -174,7 +174,7 @@ pub(super) fn outdated_entry(cluster: &Cluster) -> Result<()> {
 pub(super) fn logout_without_token(cluster: &Cluster) -> Result<()> {
     cluster.form(2)?;
     cluster.partition(&[0]);
-    sleep(super::up_to(20 * SECOND));
+    sleep(up_to(20 * SECOND));
     let id = cluster.call(0, async |app| {
         let session = app.replica.new_session();
         session.sign_in("ada")?;

@@ -7,7 +7,7 @@ use replica::Status;
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::{SECOND, one_of, shuffled, up_to};
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::{Users, visit};

@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::program::node_name;
 
-use super::{SECOND, in_turn, shuffled};
+use crate::choices::{SECOND, in_turn, shuffled};
 use crate::cluster::{Cluster, HEALS_WITHIN, Mode, RETURN_WITHIN};
 
 /// In `primary-backup`, the node that is cut off has two thirds of the sessions.

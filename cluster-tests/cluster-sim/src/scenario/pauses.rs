@@ -10,7 +10,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::{IsOver, in_background};
 
-use super::{SECOND, in_turn, one_of, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, HEALS_WITHIN, Mode};
 use crate::network::Link;
 use crate::port::Request;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::rollouts::has_mode;
-use super::{SECOND, in_turn, shuffled};
+use crate::choices::{SECOND, in_turn, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::users::Users;
 

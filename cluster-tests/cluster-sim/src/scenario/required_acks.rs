@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::{Client, Response};
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 
 /// A request to the first node, which must have this status.

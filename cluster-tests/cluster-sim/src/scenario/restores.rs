@@ -4,7 +4,7 @@ use std::thread::sleep;
 
 use anyhow::{Result, ensure};
 
-use super::{SECOND, up_to};
+use crate::choices::{SECOND, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
@@ -82,7 +82,7 @@ pub(super) fn last_log_is_lost(cluster: &Cluster) -> Result<()> {
     let mut users = ends_in_second_log(cluster)?;
     users.allow_loss();
     cluster.host(1, |host| host.disk.clear());
-    for node in super::shuffled(0..2) {
+    for node in shuffled(0..2) {
         start_alone(cluster, node)?;
     }
     users.check(cluster)

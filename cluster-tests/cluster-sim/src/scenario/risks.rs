@@ -9,7 +9,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use virtual_os::dns;
 
-use super::{SECOND, in_turn, one_of};
+use crate::choices::{SECOND, in_turn, one_of};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::users::Users;
 

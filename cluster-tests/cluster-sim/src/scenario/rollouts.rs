@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use replica::Status;
 use test_support::wait::wait_for_within;
 
-use super::{SECOND, in_turn};
+use crate::choices::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, Mode};
 use crate::storm::under_load;
 use crate::users::Users;

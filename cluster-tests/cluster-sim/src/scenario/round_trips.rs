@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, End, Mode};
 use crate::network::Link;
 

@@ -7,7 +7,7 @@ use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::wait::wait_for_within;
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::{Link, both_ways};
 use crate::users::visit;

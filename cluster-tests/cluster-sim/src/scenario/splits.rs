@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
-use super::{SECOND, in_turn, up_to};
+use crate::choices::{SECOND, in_turn, up_to};
 use crate::cluster::{Cluster, End, Mode};
 use crate::crowd::{Balancer, Report, Routing, Traffic};
 use crate::network::both_ways;

@@ -9,7 +9,8 @@ use test_support::client::Client;
 use test_support::wait::wait_for_within;
 use virtual_os::dns;
 
-use super::{SECOND, in_turn, keys};
+use super::keys;
+use crate::choices::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, RETURN_WITHIN};
 use crate::users::Users;
 

@@ -9,7 +9,7 @@ use protocol::limits::NEWCOMER_MS;
 use test_support::wait::{IsOver, in_background};
 use tokio::time::Instant;
 
-use super::{SECOND, one_of, up_to};
+use crate::choices::{SECOND, one_of, up_to};
 use crate::cluster::{Cluster, End};
 use crate::port::Request;
 

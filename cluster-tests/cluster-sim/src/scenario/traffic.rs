@@ -12,7 +12,7 @@ use test_support::client::Client;
 use test_support::wait::{IsOver, in_background};
 
 use super::under_load::{five_nodes, non_voter};
-use super::{SECOND, in_turn};
+use crate::choices::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode};
 use crate::users::{Users, visit};
 

@@ -9,7 +9,7 @@ use test_support::resp::Reply;
 use test_support::wait::{IsOver, in_background};
 use tokio::time::Instant;
 
-use super::SECOND;
+use crate::choices::SECOND;
 use crate::cluster::{Cluster, HEALS_WITHIN};
 use crate::network::Link;
 use crate::port::{Answer, Request};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use test_support::program::node_name;
 
-use super::{SECOND, one_of, shuffled};
+use crate::choices::{SECOND, one_of, shuffled};
 use crate::cluster::{Cluster, End, HEALS_WITHIN};
 use crate::network::{Link, both_ways};
 use crate::storm::under_load;

@@ -7,9 +7,9 @@ use anyhow::{Result, bail};
 use test_support::addresses::Nodes as _;
 
 use super::Setup;
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::Cluster;
 use crate::network::Link;
-use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use crate::users::visit;
 
 #[derive(Clone, Debug, Default)]

@@ -10,10 +10,10 @@ use super::conditions::Conditions;
 use super::full_stop::full_stop;
 use super::relay::relay;
 use super::round::Round;
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{End, RETURN_WITHIN};
 use crate::crowd::{self, Routing, Traffic};
 use crate::network::both_ways;
-use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use crate::withdrawals::{OUTAGE_MAX, WITHDRAWN};
 
 type Event = fn(&mut Round<'_>, &Conditions) -> Result<()>;

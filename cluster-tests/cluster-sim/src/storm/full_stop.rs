@@ -8,8 +8,8 @@ use anyhow::Result;
 use super::conditions::Conditions;
 use super::round::Round;
 use super::watch::Watch;
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, RETURN_WITHIN};
-use crate::scenario::{SECOND, one_of, shuffled, up_to};
 use Activity::{CatchUp, Merge, Nothing, Partition};
 use DiskFate::{Late, Lost, Old, Whole};
 

@@ -12,8 +12,8 @@ mod watch;
 
 use anyhow::Result;
 
+use crate::choices::one_of;
 use crate::cluster::{Cluster, HEALS_WITHIN, Mode};
-use crate::scenario::one_of;
 use crate::users::Users;
 use crate::withdrawals;
 use conditions::Conditions;

@@ -7,8 +7,8 @@ use anyhow::Result;
 
 use super::conditions::Conditions;
 use super::round::Round;
+use crate::choices::{SECOND, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
-use crate::scenario::{SECOND, one_of, shuffled, up_to};
 
 const HANDOVERS_MAX: usize = 3;
 

@@ -12,8 +12,8 @@ use test_support::load::{LoadProgress, LoadSettings, run_during};
 
 use super::Setup;
 use super::conditions::Conditions;
+use crate::choices::{SECOND, one_of, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
-use crate::scenario::{SECOND, one_of, up_to};
 use crate::users::Users;
 
 const CLIENTS: usize = 8;

@@ -12,8 +12,8 @@ use test_support::addresses::Nodes as _;
 use test_support::client::{Client, CookieJar};
 use test_support::program::node_name;
 
+use crate::choices::SECOND;
 use crate::cluster::Cluster;
-use crate::scenario::SECOND;
 
 #[derive(Default)]
 pub(super) struct Watch {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::*;
+use crate::choices::SECOND;
 use crate::cluster::Mode;
 use crate::key_storm::excuses::Disruption;
 use crate::key_storm::workloads::WORKLOADS;
 use crate::key_storm::{FAULTS, Fault};
-use crate::scenario::SECOND;
 
 const RUNS: usize = FAULTS.len() * Mode::BOTH.len();
 
