@@ -89,15 +89,26 @@ impl Majority {
     }
 
     /// Records the reachable members. Returns true if this node begins or ceases to refuse writes.
-    pub(crate) fn note(&self, reach: Reachability, now: Instant) -> bool {
-        let mut lost = self.lost.lock();
+    /// `prepare` learns which of the two before any request does. Only one task may call this.
+    pub(crate) fn note(
+        &self,
+        reach: Reachability,
+        now: Instant,
+        prepare: impl FnOnce(bool),
+    ) -> bool {
+        let lost = *self.lost.lock();
         let refused = lost.is_some_and(|lost| lost.refuses);
-        *lost = (!reach.is_majority()).then(|| {
+        let next = (!reach.is_majority()).then(|| {
             let since = lost.map_or(now, |lost| lost.since);
             let refuses = refused || now.duration_since(since) >= REFUSE_AFTER;
             LostMajority { since, reach, refuses }
         });
-        refused != lost.is_some_and(|lost| lost.refuses)
+        let refuses = next.is_some_and(|lost| lost.refuses);
+        if refuses != refused {
+            prepare(refuses);
+        }
+        *self.lost.lock() = next;
+        refuses != refused
     }
 }
 
@@ -123,18 +134,31 @@ mod tests {
         assert!(!reach(1, 2).is_majority() && reach(2, 3).is_majority());
     }
 
+    /// Otherwise a write could pass while a shard still serves old copies.
+    #[test]
+    fn a_refusal_is_prepared_before_it_begins_and_before_it_ends() {
+        let (majority, at) = (Majority::new(WithoutMajority::Refuse), Instant::now());
+        let mut seen = Vec::new();
+        for (reached, time) in [(1, at), (1, at + REFUSE_AFTER), (2, at + REFUSE_AFTER)] {
+            majority.note(reach(reached, 3), time, |refuses| {
+                seen.push((refuses, majority.refusal().is_some()));
+            });
+        }
+        assert_eq!(seen, [(true, false), (false, true)]);
+    }
+
     #[test]
     fn bound_refuse_after() {
         let (majority, at) = (Majority::new(WithoutMajority::Refuse), Instant::now());
-        assert!(!majority.note(reach(1, 3), at), "it has just started");
-        assert!(!majority.note(reach(1, 3), at + REFUSE_AFTER - ONE_MS));
+        assert!(!majority.note(reach(1, 3), at, drop), "it has just started");
+        assert!(!majority.note(reach(1, 3), at + REFUSE_AFTER - ONE_MS, drop));
         assert!(majority.refusal().is_none());
-        assert!(majority.note(reach(1, 3), at + REFUSE_AFTER));
+        assert!(majority.note(reach(1, 3), at + REFUSE_AFTER, drop));
         assert!(majority.refusal().unwrap().contains("1 of 3 members"));
-        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "reported only once");
-        assert!(majority.note(reach(2, 3), at + 2 * REFUSE_AFTER));
+        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER, drop), "reported only once");
+        assert!(majority.note(reach(2, 3), at + 2 * REFUSE_AFTER, drop));
         assert!(majority.refusal().is_none());
-        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER), "the timer restarts");
+        assert!(!majority.note(reach(1, 3), at + 2 * REFUSE_AFTER, drop), "the timer restarts");
         assert!(majority.refusal().is_none());
     }
 }

@@ -96,10 +96,11 @@ impl Driver {
             }
             Reachability { members, reached }
         };
-        if self.majority.note(reach, Instant::now()) {
-            let refusal = self.majority.refusal();
-            self.call_all(|node, now| node.handle_minority(refusal.is_some(), now));
-            match refusal {
+        let has_changed = self.majority.note(reach, Instant::now(), |refuses| {
+            self.call_all(|node, now| node.handle_minority(refuses, now));
+        });
+        if has_changed {
+            match self.majority.refusal() {
                 Some(refusal) => tracing::error!("{refusal}"),
                 None => tracing::info!("this node reaches a majority of the members again"),
             }

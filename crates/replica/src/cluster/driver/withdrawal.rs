@@ -141,10 +141,12 @@ impl Driver {
             withdrawal.plain_tokens_until.store(plain_until.0, Ordering::Relaxed);
             machine.is_withdrawn()
         };
-        if withdrawal.is_withdrawn.swap(is_withdrawn, Ordering::Relaxed) == is_withdrawn {
+        if self.is_withdrawn() == is_withdrawn {
             return;
         }
+        // The shards come first, so that no write passes while one of them still serves old copies.
         self.call_all(|node, now| node.handle_minority(is_withdrawn, now));
+        withdrawal.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
         if is_withdrawn {
             tracing::error!("{}", withdrawn_message(&[], withdrawal.has_fixed_members));
         } else {
