@@ -105,7 +105,11 @@ async fn only_the_version_token_of_a_node_that_misses_others_names_a_side() {
         [session.token().unwrap().len(), csrf_token.len(), refresh_token.secret().len()]
     }
     let mut cluster = Cluster::start().await;
-    cluster.settled().await;
+    // A node is ready at once, but counts whom it reaches only at its next tick.
+    let early = cluster.node(1).new_session();
+    early.add(COUNT, 1).unwrap();
+    early.save().await.unwrap();
+    until("it signs as a node that misses nobody", || early.token().unwrap().len() == 52).await;
     let [version_token, csrf_token, refresh_token] = token_lengths(cluster.node(1)).await;
     assert_eq!(version_token, 52, "one writer, as in every release");
 
