@@ -13,7 +13,7 @@ const USERS: usize = 10;
 const STORIES: [[&str; 4]; 4] = [
     // Express fills a cart.
     ["SET sess:cart# book EX 600", "SET sess:cart# book,pen EX 600", "GET sess:cart#", "book,pen"],
-    // Express would copy the session of a user who has signed out to a new id.
+    // Express renews the id after a logout, and would copy what it reads.
     ["SET sess:id# ada EX 600", "DEL sess:id#", "GET sess:id#", "nil"],
     // Spring Session fills a cart.
     ["HMSET cart# items 1", "HMSET cart# items 2", "HGETALL cart#", "[items 2]"],
