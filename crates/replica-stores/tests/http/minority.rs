@@ -43,7 +43,6 @@ async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
     let mut visitors = Vec::new();
     for layer in [None, Some(&here)] {
         let setup = Setup::new(layer);
-        // A node takes longer than this to begin refusing.
         let brief = sites(&here, &Setup { lifetime: Duration::SECOND, ..setup.clone() }).await;
         let foreign = sites(&elsewhere, &Setup::new(None)).await;
         for (library, site) in sites(&here, &setup).await.into_iter().enumerate() {
@@ -57,6 +56,8 @@ async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
         }
     }
     drop(other);
+    // The lifetime of the brief sessions. The refusal may begin sooner.
+    sleep(Duration::SECOND.unsigned_abs()).await;
     until(&node, |health| health.contains("reaches 1 of 2 members")).await;
 
     for (site, mut held, mut ended, uncertain) in visitors {
