@@ -425,7 +425,7 @@ if [[ $option == --long ]]; then
 fi
 DEMO_PASSWORD=$(openssl rand -hex 8) timeout $((10 * PATIENCE_SECONDS)) \
     cargo test --test guide -- --nocapture >"$work/guide.log" 2>&1
-grep -q "ada signed in" "$work/guide.log" || fail "the guide's audit prints no sign-in"
+grep -q 'signed in user="ada"' "$work/guide.log" || fail "the guide's audit prints no sign-in"
 grep "^test result" "$work/guide.log"
 use_pasted_guide
 

@@ -291,6 +291,7 @@ async fn a_provider_ends_one_login_of_a_user_who_stays_signed_in() {
 /// `embed.sh` looks for the line that this prints.
 #[tokio::test]
 async fn a_sign_in_is_printed() {
+    let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_ansi(false).finish());
     let node = node().await;
     listen_to_events_1::audit(&node);
     let mut events = node.events();
