@@ -93,7 +93,7 @@ struct Inner<H: Host> {
     settings: Settings,
     is_final: Box<NameFilter>,
     /// Locks for additions, chosen by key. An addition holds its lock from its read until the
-    /// owners have acknowledged its write.
+    /// owners have acknowledged its write, unless that write is deferred.
     additions: Vec<Mutex<()>>,
     queues: atomicity::turns::Queues<H>,
     snapshots: records::snapshots::Snapshots,

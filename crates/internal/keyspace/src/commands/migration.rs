@@ -65,8 +65,8 @@ impl<H: Host> Keyspace<H> {
         fits && key.name.len() <= NAME_BYTES_MAX
     }
 
-    /// Removes a key that a move has copied. That is no logout: there is no event, and a final name
-    /// can still be written.
+    /// Removes the cluster's earlier or partial copy of a key during a move. That is no logout: there
+    /// is no event, and a final name can still be written.
     pub async fn discard(&self, key: Key<'_>) -> Result<()> {
         let entry = self.entry_with(key, Needs::AllRecords).await?;
         self.end_all(&entry.live, DISCARDED).await

@@ -141,8 +141,8 @@ impl<H: Host> Keyspace<H> {
         if self.host().is_minority(id) { Err(KeyspaceError::NotReady) } else { Ok(()) }
     }
 
-    /// Gives up on a read before the client does. Every command begins with a read, so no write
-    /// begins after its client has given up.
+    /// Gives up on a read before the client does. Every command begins with a read, so a slow read
+    /// does not lead to a late write.
     pub(crate) async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
         timeout(self.inner.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
     }

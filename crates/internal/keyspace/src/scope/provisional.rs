@@ -196,7 +196,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// True if the provisional expiries of a script are due for renewal: they have no more time
-    /// left than a lease that is due. From then on, new keys expire at `until`.
+    /// left than a lease that is due. If so, new keys expire at `until`.
     pub(crate) fn advance_provisional(&self, until: Time) -> bool {
         let due =
             self.host().cluster_time().plus(LEASE_MS - LEASE_RENEWED_AFTER.as_millis() as u64);
