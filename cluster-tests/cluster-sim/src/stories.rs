@@ -6,7 +6,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use test_support::wait::wait_for_within;
 
 use crate::choices::{SECOND, shuffled};
@@ -72,10 +72,13 @@ pub(crate) fn rolling_deploy(cluster: &Cluster, routing: Routing) -> Result<Repo
     with_crowd(cluster, Traffic { routing, ..TRAFFIC }, |balancer| {
         for (new, old) in (3..).zip(nodes) {
             cluster.start(new)?;
+            let started = Instant::now();
             let is_ready = || cluster.is_ready(new).then_some(());
             wait_for_within("the new node is ready", HEALS_WITHIN, SECOND, is_ready)?;
             let is_up = || balancer.up_for(new);
             wait_for_within("the balancer takes the new node", LONG, SECOND, is_up)?;
+            let is_in_time = routing == Routing::Alb || started.elapsed() <= HEALS_WITHIN;
+            ensure!(is_in_time, "HAProxy has taken the new node after {:?}", started.elapsed());
             cluster.end(&[old], End::Sigterm)?;
         }
         Ok(())

@@ -18,8 +18,8 @@ use crate::run::simulate;
 /// A record is the mean of this many runs.
 const RECORDED_RUNS: u64 = 4;
 
-/// A figure that looks worse is measured again, as the mean of this many runs. The writes that a hang
-/// costs vary by half from run to run.
+/// A figure that looks worse is measured again, as the mean of this many runs. Small figures vary
+/// much from run to run.
 const REPEATED_RUNS: u64 = 8;
 
 /// Begins the line in which a single run prints its figures.
