@@ -19,7 +19,7 @@ pub(crate) fn name() -> Option<String> {
 }
 
 /// A name that no other process has: the host name and a random suffix.
-pub(super) fn new_node_name() -> NodeName {
+pub(crate) fn new_node_name() -> NodeName {
     let suffix = random_key().map(|byte| format!("{byte:02x}"))[..SUFFIX_BYTES].concat();
     let name = format!("{}-{suffix}", label(&name().unwrap_or_default()));
     name.parse().expect("a label, a hyphen and digits are a name")

@@ -25,7 +25,7 @@ mod credentials;
 mod data_dir_error;
 mod effective;
 mod error;
-mod host;
+pub(crate) mod host;
 mod keys;
 mod limits;
 mod memory;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use transport::Identity;
 
-use crate::config::{Config, ConfigError, Fault, OpenStoreError};
+use crate::config::{Config, ConfigError, Fault, OpenStoreError, host};
 use crate::error::StartError;
 use crate::persistence::{Folder, InUse, take_latest_free};
 use crate::secrets::Secrets;
@@ -62,9 +62,15 @@ pub(crate) async fn claim_folder(
     let name = secrets.identity.name().clone();
     let keys = secrets.keys.clone();
     let is_arbitrary = config.has_arbitrary_name();
-    let claim = move || match is_arbitrary.then(|| take_latest_free(&dir, &keys)).flatten() {
-        Some(folder) => Ok(folder),
-        None => Folder::of(&dir, name),
+    let claim = move || {
+        if is_arbitrary && let Some(folder) = take_latest_free(&dir, &keys) {
+            return Ok(folder);
+        }
+        match Folder::of(&dir, name) {
+            // A node that starts at the same moment may take the new folder before it is locked.
+            Err(InUse) if is_arbitrary => Folder::of(&dir, host::new_node_name()),
+            claimed => claimed,
+        }
     };
     let claimed = tokio::task::spawn_blocking(claim).await.expect("it does not panic");
     let folder =
@@ -117,4 +123,23 @@ fn try_folder<E>(folder: &Path, create: impl FnOnce() -> Result<(), E>) -> Resul
         let _ = fs::remove_dir(folder);
     }
     created
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_whose_new_folder_was_taken_draws_another_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
+        let text = format!("cluster.secret = '{secret}'\npersistence.dir = '.'");
+        let mut config = Config::from_toml(&text, dir.path()).unwrap();
+        let secrets = Secrets::load(&config).unwrap();
+        let taken = Folder::of(dir.path(), secrets.identity.name().clone()).unwrap();
+
+        let folder = claim_folder(&mut config, &secrets).await.unwrap().unwrap();
+        assert_ne!(folder.name(), taken.name());
+        assert_eq!(config.node().name.as_ref(), Some(folder.name()));
+    }
 }
