@@ -38,6 +38,18 @@ pub fn free_tcp_ports(count: usize) -> Result<Vec<SocketAddr>> {
     RESERVED.lock().take(count)
 }
 
+/// The first of `count` consecutive ports, each free for UDP and TCP.
+pub fn free_port_range(count: u16) -> Result<u16> {
+    assert!((1..BLOCK_LENGTH).contains(&count), "a range lies within one block");
+    loop {
+        let addresses = RESERVED.lock().take(count.into())?;
+        let (first, last) = (addresses[0].port(), addresses[addresses.len() - 1].port());
+        if first + count - 1 == last {
+            return Ok(first);
+        }
+    }
+}
+
 impl ReservedPorts {
     const fn new() -> Self {
         Self { locks: Vec::new(), unused: 0..0 }

@@ -47,8 +47,8 @@ impl Setup {
         let folder = folder.map_err(|error| {
             format!("cannot prepare the temporary folder: {error}; set TMPDIR to a writable folder")
         })?;
-        let members = members(args.nodes)?;
         let http = http_addresses(args)?;
+        let members = members(&http)?;
         let ca = folder.path().join("ca");
         let cluster = CLUSTER.parse()?;
         cert::authority(&AuthorityArgs { cluster, out: ca.clone(), days: DAYS })?;
@@ -72,11 +72,11 @@ impl Setup {
     }
 }
 
-/// Names and addresses. The system chooses the ports. They stay bound until all are known, and are
-/// free again when the nodes start.
-fn members(count: u8) -> Result<Vec<MemberAddress>> {
-    let bind = |_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0));
-    let sockets: io::Result<Vec<UdpSocket>> = (0..count).map(bind).collect();
+/// Names and addresses. A node's UDP port has the number of its HTTP port, if that is free. The
+/// ports stay bound until all are known, and are free again when the nodes start.
+fn members(http: &[SocketAddr]) -> Result<Vec<MemberAddress>> {
+    let bind = |http| UdpSocket::bind(http).or_else(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)));
+    let sockets: io::Result<Vec<UdpSocket>> = http.iter().map(bind).collect();
     let mut members = Vec::new();
     for (number, socket) in (1..).zip(&sockets.map_err(|error| no_free_port(&error))?) {
         let name = format!("n{number}").parse()?;
@@ -126,5 +126,14 @@ mod tests {
         };
         assert_eq!(ports(8080), Some(vec![8081, 8082, 8083]));
         assert_eq!(ports(u16::MAX - 2), None);
+    }
+
+    #[test]
+    fn a_udp_port_follows_the_http_port_if_it_is_free() {
+        let http = test_support::ports::free_udp_ports(2).unwrap();
+        let _taken = UdpSocket::bind(http[1]).unwrap();
+        let members = members(&http).unwrap();
+        assert_eq!(members[0].address, http[0].to_string());
+        assert_ne!(members[1].address, http[1].to_string());
     }
 }

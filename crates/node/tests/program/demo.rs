@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use test_support::client::{Client, Response};
+use test_support::ports::free_port_range;
 use test_support::process::Process;
 use test_support::wait::{run_for, wait_until};
 
@@ -27,9 +28,11 @@ impl Demo {
     }
 
     fn with(nodes: usize, mode: &str) -> Self {
+        // Another test could take a port that the system has chosen, while its node is down.
+        let page = free_port_range(u16::try_from(nodes).unwrap() + 1).unwrap().to_string();
         let nodes = nodes.to_string();
         let folder = tempfile::tempdir().unwrap();
-        let mut command = program(["demo", "--nodes", &nodes, "--mode", mode]);
+        let mut command = program(["demo", "--nodes", &nodes, "--mode", mode, "--http", &page]);
         let running = Process::start(command.env("TMPDIR", folder.path())).unwrap();
         let line = running.wait_for_line("http://").unwrap();
         let address = line.split("http://").nth(1).unwrap().trim_end_matches('/');
