@@ -120,12 +120,14 @@ async fn a_slow_body_counts_once_while_it_streams() {
     let session = signed_in(&node, "ada").await;
     let cookie =
         format!("{}={}", node.config().session().cookie.name, session.id().unwrap().to_cookie());
+    // The stored expiry may be a millisecond later than that of the new session.
+    let expires = reopen(&node, &session).await.expires();
     node.advance_clock(20 * MINUTE);
     let answer = app.oneshot(request("GET", "/", &[("cookie", &cookie)])).await.unwrap();
     let mut body = answer.into_body().into_data_stream();
     assert_eq!(body.next().await.unwrap().unwrap(), "ada");
     let counted = async {
-        while reopen(&node, &session).await.expires() == session.expires() {
+        while reopen(&node, &session).await.expires() == expires {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
