@@ -8,7 +8,7 @@ mod visitors;
 
 use std::rc::Rc;
 
-use protocol::{Ack, Commit, CommitOutcome, Lifecycle, OpenOutcome, Ticket};
+use protocol::{Ack, Commit, CommitOutcome, Lifecycle, OpenOutcome, Ticket, TouchedCopy};
 use session::{
     Edit, EndReason, RefreshSecret, Session, SessionKey, Time, VersionToken, VersionVector,
 };
@@ -254,16 +254,9 @@ impl Simulation {
         let now = self.hosts[host].now(self.now_us);
         let Some(request) = self.requests.get(&id) else { return };
         let (Some(session), Some((key, _))) = (&request.opened, &request.cookie) else { return };
-        let context = session.version.clone();
-        let commit = Commit {
-            key: *key,
-            lifecycle: Lifecycle::Keep,
-            context,
-            edits: Vec::new(),
-            level: Ack::Local,
-        };
+        let (context, copy) = (session.version.clone(), TouchedCopy::of(session));
         let Some(process) = &mut self.hosts[host].process else { return };
-        process.node.commit(Ticket(u64::MAX), commit, now.plus(DEADLINE_MS), now);
+        process.node.touch(Ticket(u64::MAX), *key, context, copy, now.plus(DEADLINE_MS), now);
     }
 
     /// The handler has finished: commits its edits.

@@ -383,6 +383,7 @@ impl Shared {
         let mut backlog = Backlog::default();
         let mut unreachable = std::collections::BTreeSet::new();
         self.driver.for_each_shard(|node| {
+            backlog.sessions += node.touches_in_flight();
             for lag in node.lags().filter(|lag| lag.sessions + lag.slots > 0) {
                 if lag.reachable {
                     backlog.sessions += lag.sessions;

@@ -194,6 +194,8 @@ pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
     for secrets in Secrets::generate(&Config::local(&members, "")?)? {
         let name = secrets.identity.name().to_string();
         let node = Replica::start_with(Config::local(&members, "")?, secrets).await?;
+        // The test may move the clocks right after a read.
+        node.shared.driver.hurry_touches();
         members.insert(name, node.local_addr());
         nodes.push(node);
     }

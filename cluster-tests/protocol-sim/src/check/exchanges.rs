@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use protocol::limits::{
     BATCHES_REMEMBERED_MAX, MEMORY_PRESSURE_VALID_MS, RETRANSMIT_MS_MAX, RETRANSMIT_MS_MIN,
 };
-use protocol::{Envelope, MemoryPressure, Message, View};
+use protocol::{Envelope, Lane, MemoryPressure, Message, View};
 use session::{Incarnation, SessionKey, Slot, Time};
 
 use crate::Violation;
@@ -82,7 +82,7 @@ impl Exchanges {
         peer.due_since = None;
     }
 
-    fn note_envelope(&mut self, envelope: &Envelope, now: Time) {
+    fn note_envelope(&mut self, lane: Lane, envelope: &Envelope, now: Time) {
         let peer = self.peers.entry(envelope.to).or_default();
         match &envelope.message {
             Message::Need { wants, .. } if wants.is_empty() => {
@@ -92,10 +92,12 @@ impl Exchanges {
             | Message::Compare { .. }
             | Message::Need { .. }
             | Message::Compared { .. } => peer.note_request(now.plus(REQUEST_INTERVAL_MS)),
-            Message::Deltas(batch) => {
+            // Rule B1 is for the batches of the outbox. Those of touches take the other lane.
+            Message::Deltas(batch) if lane == Lane::Live => {
                 peer.in_flight.insert(batch.number, (now, false));
             }
-            Message::Ack { .. }
+            Message::Deltas(_)
+            | Message::Ack { .. }
             | Message::Fetch { .. }
             | Message::Fetched { .. }
             | Message::FetchRange { .. }
@@ -148,10 +150,10 @@ pub(crate) const fn acked(message: &Message) -> Option<u64> {
 
 impl Simulation {
     /// Notes a message that the host sends.
-    pub(crate) fn note_sent_message(&mut self, host: usize, envelope: &Envelope) {
+    pub(crate) fn note_sent_message(&mut self, host: usize, lane: Lane, envelope: &Envelope) {
         let now = self.hosts[host].now(self.now_us);
         if let Some(process) = &mut self.hosts[host].process {
-            process.exchanges.note_envelope(envelope, now);
+            process.exchanges.note_envelope(lane, envelope, now);
         }
     }
 

@@ -195,7 +195,7 @@ impl Simulation {
     }
 
     fn route(&mut self, host: usize, transmit: Transmit) -> Result<(), Violation> {
-        let Transmit { to, mut envelope, .. } = transmit;
+        let Transmit { to, lane, mut envelope } = transmit;
         let now = self.hosts[host].now(self.now_us);
         if envelope.message.wants_answer()
             && let Some(process) = &mut self.hosts[host].process
@@ -203,7 +203,7 @@ impl Simulation {
         {
             process.liveness.handle_request_sent(name, now);
         }
-        self.note_sent_message(host, &envelope);
+        self.note_sent_message(host, lane, &envelope);
         self.count(&envelope);
         self.check_ended_refused(host, &envelope)?;
         let is_target = |h: &Host| h.incarnation() == Some(to);

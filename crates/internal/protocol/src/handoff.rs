@@ -17,12 +17,12 @@ pub struct HandoffProgress {
     pub kept: usize,
     /// Sessions and tombstones in these slots.
     pub sessions: usize,
-    /// Commits that wait for acknowledgements.
+    /// Commits and touches that wait for acknowledgements.
     pub waiting: usize,
 }
 
 impl HandoffProgress {
-    /// `waiting` commits lack acknowledgements.
+    /// `waiting` commits and touches lack acknowledgements.
     pub(crate) fn of(cluster: &Cluster, store: &Store, waiting: usize) -> Self {
         let mut progress = Self { waiting, ..Self::default() };
         for slot in cluster.placement.slots() {

@@ -20,7 +20,7 @@
 //! read                                what the answers of the owners prove
 //! commit  repair  handoff  memory     who executes, compares, drops, evicts
 //! outbox  reporter  unsynced          what peers lack, who reports, what waits for the log
-//! users  ends                         what ends together, who counts an end
+//! users  ends  touches                what ends together, who counts an end, which uses wait
 //! unavailable                         why a request gets "unavailable"
 //! cluster  store                      who owns and who answers; the sessions
 //! ```
@@ -63,6 +63,7 @@ mod reporter;
 mod retry_budget;
 mod session_events;
 mod store;
+mod touches;
 mod unavailable;
 mod unsynced;
 mod users;
@@ -94,6 +95,7 @@ pub use profile::{AppliedLimit, MemoryUse, NodeProfile};
 pub use range::{KeyRange, RangePage};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
+pub use touches::TouchedCopy;
 pub use unavailable::UnavailableReason;
 pub use users::is_past_provisional_expiry;
 pub use violation::Violation;

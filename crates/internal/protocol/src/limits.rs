@@ -48,6 +48,14 @@ pub const SKEW_RETRY_MS: u64 = SKEW_MS_MAX;
 /// takes about 100 bytes.
 pub const OUTBOX_SESSIONS_MAX: usize = 100_000;
 
+/// A touch waits for other touches for at most this many milliseconds (rule E5). It has at least 5 s
+/// to arrive before a copy looks idle.
+pub const TOUCH_WAIT_MS_MAX: u64 = 500;
+
+/// Touches of one shard that wait or are on their way, about 1 MB. Further touches leave at once, as
+/// writes do. It is enough for 10,000 touches per second and process among 50 owners.
+pub const TOUCHES_MAX: usize = 16_384;
+
 /// Once a peer has been unreachable for this many milliseconds, slots replace its dirty sessions.
 pub const UNREACHABLE_MS: u64 = 30_000;
 

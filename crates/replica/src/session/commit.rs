@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::time::Instant;
 
-use protocol::{Ack, AckReport};
+use protocol::{Ack, AckReport, TouchedCopy};
 use session::{Edit, EditError, SessionKey, VersionVector};
 use tokio::sync::SemaphorePermit;
 use tracing::Instrument as _;
@@ -205,18 +205,18 @@ impl Session {
     /// that has ended meanwhile.
     pub(super) fn touch(&self) {
         let now = self.repository().now();
-        let (key, context) = {
+        let (key, context, copy) = {
             let working = self.working();
             let is_use = working.options.prolongs && !working.options.defers_use;
             let prolongs = is_use && !working.found.is_unavailable();
             let needs_touch = prolongs && working.data.needs_touch(now);
             let Some(key) = working.found.key().filter(|_| needs_touch) else { return };
-            (key, working.found.context.clone())
+            (key, working.found.context.clone(), TouchedCopy::of(&working.data))
         };
-        if self.repository().touch(key, context) {
+        if self.repository().touch(key, context, copy) {
             self.working().data.last_access = now;
         }
-        self.touch_refresh_token();
+        self.touch_refresh_token(copy);
     }
 
     fn ack_level(&self) -> Ack {
@@ -236,9 +236,10 @@ impl Session {
         }
         let now = self.repository().now();
         let receipt = self.repository().write(key, context, edits, self.ack_level()).await?;
+        let copy = TouchedCopy::of(&self.working().data);
         let is_touched = self.working().note_write(&receipt, now);
         if is_touched {
-            self.touch_refresh_token();
+            self.touch_refresh_token(copy);
         }
         Ok(receipt.report)
     }

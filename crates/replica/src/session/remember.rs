@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::TouchedCopy;
 use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN};
 use session::{Edit, EncodedValue, EndReason, SessionKey, UserName, VersionVector};
 
@@ -115,14 +116,15 @@ impl Session {
         }
     }
 
-    /// A use of the session has been recorded. Records it for a rolling refresh token too.
-    pub(super) fn touch_refresh_token(&self) {
+    /// A use of the session has been recorded. Records it for a rolling refresh token too. `copy` is
+    /// the session before that use.
+    pub(super) fn touch_refresh_token(&self, copy: TouchedCopy) {
         let working = self.working();
         if working.data.attributes.register(PROLONGS_REFRESH_TOKEN).is_some()
             && let Some(key) = linked_refresh_token(&working.data)
         {
             drop(working);
-            self.repository().touch(key, VersionVector::new());
+            self.repository().touch(key, VersionVector::new(), copy.for_refresh_token());
         }
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use protocol::{
-    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome,
+    Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, TouchedCopy,
     UnavailableReason, UserSession,
 };
 use session::{
@@ -218,10 +218,8 @@ impl Repository {
     }
 
     /// Records a use of the session without waiting; true if that has already taken effect.
-    pub(crate) fn touch(&self, key: SessionKey, context: VersionVector) -> bool {
-        let lifecycle = Lifecycle::Keep;
-        let commit = Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::Local };
-        self.driver.commit_detached(commit)
+    pub(crate) fn touch(&self, key: SessionKey, context: VersionVector, copy: TouchedCopy) -> bool {
+        self.driver.touch(key, context, copy)
     }
 
     /// Starts to end a session on all nodes at once, even if the returned future is dropped. The

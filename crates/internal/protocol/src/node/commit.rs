@@ -240,9 +240,7 @@ impl Node {
             // Rule confirm-idle (E1): a request that changes nothing is at most a touch.
             Ok(None) => {
                 if touch {
-                    let delta = session.touch(key, now);
-                    self.apply_delta(delta, now);
-                    self.mark_owners(key, &before);
+                    self.touch_copy(requester, key, now);
                 }
                 return self.answer_unchanged(requester, commit, before, now);
             }

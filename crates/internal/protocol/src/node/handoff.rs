@@ -11,7 +11,8 @@ impl Node {
     // Rule drain-then-leave (V12).
     #[must_use]
     pub fn handoff_progress(&self) -> HandoffProgress {
-        HandoffProgress::of(&self.cluster, &self.store, self.pending_commits.len())
+        let waiting = self.pending_commits.len() + self.touches.in_flight();
+        HandoffProgress::of(&self.cluster, &self.store, waiting)
     }
 
     /// True if this node may still forward edits to that member, or waits for its answer to some.

@@ -10,6 +10,7 @@
 //! commit      edits and ends                users      lists, sign-outs and limits of a user
 //! forward     commits at another owner      evict      memory that runs short
 //! log         sessions from the disk        confirm    backups answer the forwarding node
+//! touch       uses that leave together
 //! ```
 
 mod apply;
@@ -24,6 +25,7 @@ mod membership;
 mod read;
 mod repair;
 mod replicate;
+mod touch;
 mod users;
 
 use std::collections::VecDeque;
@@ -50,6 +52,7 @@ use crate::repair::{Repair, Supplier};
 use crate::reporter::Reporter;
 use crate::retry_budget::RetryBudget;
 use crate::store::Store;
+use crate::touches::Touches;
 use crate::unavailable::OutsideHolders;
 use crate::unsynced::Unsynced;
 use crate::users::UserLimits;
@@ -85,6 +88,7 @@ pub struct Node {
     outside_holders: OutsideHolders,
     pending_reads: PendingReads,
     forwarded_commits: ForwardedCommits,
+    touches: Touches,
     user_limits: UserLimits,
     reporter: Reporter,
     ends: Ends,
@@ -118,6 +122,7 @@ impl Node {
             outside_holders: OutsideHolders::default(),
             pending_reads: PendingReads::default(),
             forwarded_commits: ForwardedCommits::default(),
+            touches: Touches::default(),
             user_limits: UserLimits::new(options.user_limit, options.ack_timeout_ms),
             reporter: Reporter::new(options.session_events),
             ends: Ends::default(),
@@ -186,6 +191,7 @@ impl Node {
     /// A test has moved the clock forward. That is no pause: no write has happened meanwhile.
     pub fn handle_skipped_time(&mut self, now: Time) {
         self.cluster.handle_skipped_time(now);
+        self.hurry_touches(now);
     }
 
     /// The transport has measured the round trip to a peer, in milliseconds.
@@ -302,6 +308,7 @@ impl Node {
         self.tick_catching_up(now);
         self.tick_handoff(now);
         self.tick_outbox(now);
+        self.tick_touches(now);
         self.tick_repair(now);
         self.tick_pending_reads(now);
         self.tick_forwarded_commits(now);
@@ -327,6 +334,7 @@ impl Node {
             && !self.may_have_missed_writes(now)
             && self.cluster.view.next_layout().is_none()
             && self.is_idle()
+            && self.touches.len() == 0
             && self.repair.may_idle(now)
             && !self.memory.is_short(&self.store, now)
             && !self.store.is_sweep_due(now)

@@ -221,6 +221,8 @@ impl Node {
     fn send_step(&mut self, peer: Incarnation, round: u64, step: RoundStep, now: Time) {
         let message = match step {
             RoundStep::Root => {
+                // Rule touches-travel-together (E5): a waiting touch would make the digests differ.
+                self.send_touches(now);
                 if let Some(round) = self.repair.round_mut(peer, round) {
                     round.note_local_epoch(self.cluster.view.epoch);
                 }
@@ -258,6 +260,7 @@ impl Node {
                 false => outbox.skip_comparison(round),
             }
         }
+        self.send_touches(now);
         self.send(from, Lane::Bulk, answer_root(&self.cluster, &self.store, from, round, root));
     }
 

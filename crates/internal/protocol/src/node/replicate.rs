@@ -7,6 +7,7 @@ use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
 use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
 use crate::store::ApplyOutcome;
+use crate::touches::is_touch_batch;
 use crate::violation::Violation;
 
 impl Node {
@@ -88,6 +89,9 @@ impl Node {
         if !tombstones.all(|delta| self.accepts_delta(from, &delta, now)) {
             return;
         }
+        if is_touch_batch(batch) {
+            return self.handle_touch_ack(from, batch, &refused, now);
+        }
         let mut keys: Vec<SessionKey> = refused.iter().map(|(key, _)| *key).collect();
         let carried = || self.outbox.carried(from, batch);
         let was_sent = carried().next().is_some();
@@ -131,6 +135,16 @@ impl Node {
         self.answer_all(done);
     }
 
+    /// If a peer has refused a delta because its session has ended, the session ends here too.
+    pub(super) fn apply_refused_end(&mut self, key: SessionKey, refusal: &DeltaRefusal, now: Time) {
+        // Do not bring back data of a slot that this node has dropped.
+        if let Some(delta) = refusal.end_delta(key)
+            && (self.cluster.owns(key) || self.store.get(key).is_some())
+        {
+            self.apply_delta(delta, now);
+        }
+    }
+
     fn handle_refusal(
         &mut self,
         from: Incarnation,
@@ -138,12 +152,7 @@ impl Node {
         refusal: DeltaRefusal,
         now: Time,
     ) {
-        // Do not bring back data of a slot that this node has dropped.
-        if let Some(delta) = refusal.end_delta(key)
-            && (self.cluster.owns(key) || self.store.get(key).is_some())
-        {
-            self.apply_delta(delta, now);
-        }
+        self.apply_refused_end(key, &refusal, now);
         let Some(outbox) = self.outbox.peer_mut(from) else {
             return;
         };

@@ -38,6 +38,7 @@ mod returns;
 mod session_events;
 mod slow_links;
 mod surplus;
+mod touches;
 mod unreachable_owners;
 mod users;
 mod views;

@@ -2,6 +2,7 @@
 
 use protocol::{
     Ack, Commit, CommitOutcome, CommitReceipt, KeyRange, Lifecycle, OpenOutcome, RangePage, Ticket,
+    TouchedCopy,
 };
 use session::{Edit, EndReason, SessionHeader, SessionKey, VersionToken, VersionVector};
 
@@ -29,6 +30,14 @@ impl Net {
     pub(crate) fn ask(&mut self, host: usize, commit: Commit) -> Ticket {
         let (ticket, now) = (self.ticket(), self.time(host));
         self.drive(host, |node| node.commit(ticket, commit, now.plus(REQUEST_MS), now));
+        ticket
+    }
+
+    /// Records a use by a request that has read `copy`; the answer goes to [`Host::committed`].
+    pub(crate) fn touch(&mut self, host: usize, key: SessionKey, copy: TouchedCopy) -> Ticket {
+        let (ticket, now) = (self.ticket(), self.time(host));
+        let deadline = now.plus(REQUEST_MS);
+        self.drive(host, |node| node.touch(ticket, key, VersionVector::new(), copy, deadline, now));
         ticket
     }
 

@@ -5,9 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use protocol::{
-    Commit, CommitOutcome, Event, Lifecycle, Node, OpenOutcome, StateRef, Ticket, UnavailableReason,
+    Commit, CommitOutcome, Event, Lifecycle, Node, OpenOutcome, StateRef, Ticket, TouchedCopy,
+    UnavailableReason,
 };
-use session::{EndReason, Population, SessionHeader, SessionKey, Time, Tombstone, VersionToken};
+use session::{
+    EndReason, Population, SessionHeader, SessionKey, Time, Tombstone, VersionToken, VersionVector,
+};
 
 use super::shard::{Output, Pending};
 use super::{Driver, ends, millis, shard_of};
@@ -142,11 +145,23 @@ impl Driver {
         })
     }
 
-    /// Commits without waiting; true if the commit has already taken effect.
-    pub(crate) fn commit_detached(&self, commit: Commit) -> bool {
-        let pending =
-            self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT, IfWithdrawn::Refuse);
+    /// Commits without waiting.
+    #[cfg(feature = "keyspace")]
+    pub(crate) fn commit_detached(&self, commit: Commit) {
+        self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT, IfWithdrawn::Refuse);
+    }
+
+    /// Records a use without waiting; true if that has already taken effect.
+    pub(crate) fn touch(&self, key: SessionKey, context: VersionVector, copy: TouchedCopy) -> bool {
+        let pending = self.ask_to_write(key, IfWithdrawn::Refuse, |node, ticket, now| {
+            node.touch(ticket, key, context, copy, now.plus(millis(COMMIT_TIMEOUT)), now);
+        });
         matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
+    }
+
+    /// See [`Node::hurry_touches`].
+    pub(crate) fn hurry_touches(&self) {
+        self.call_all(Node::hurry_touches);
     }
 
     /// True if this node owns the session `key` and has a copy that may still be used.
@@ -224,6 +239,7 @@ impl Driver {
         // Commands check the flag under the lock of their shard. Once each lock was free, every
         // command that found the flag unset has written to its shard.
         self.call_all(|node, _| node.abandon_requests());
+        self.hurry_touches();
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -12,6 +12,7 @@ mod spare_cookies;
 
 use std::sync::Arc;
 
+use protocol::TouchedCopy;
 use protocol::UnavailableReason;
 use session::VersionVector;
 
@@ -127,7 +128,7 @@ impl ClientSession {
             let key = token.key();
             let peeked = repository.exchange(token, ExchangeStep::Peek).await;
             if peeked.is_ok_and(|token| token.header.is_rolling()) {
-                repository.touch(key, VersionVector::new());
+                repository.touch(key, VersionVector::new(), TouchedCopy::UNKNOWN);
             }
         }
     }
