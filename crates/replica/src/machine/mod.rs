@@ -133,7 +133,8 @@ mod tests {
     async fn a_node_whose_new_folder_was_taken_draws_another_name() {
         let dir = tempfile::tempdir().unwrap();
         let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
-        let text = format!("cluster.secret = '{secret}'\npersistence.dir = '.'");
+        let text =
+            format!("cluster = {{ secret = '{secret}', seeds = [] }}\npersistence.dir = '.'");
         let mut config = Config::from_toml(&text, dir.path()).unwrap();
         let secrets = Secrets::load(&config).unwrap();
         let taken = Folder::of(dir.path(), secrets.identity.name().clone()).unwrap();
