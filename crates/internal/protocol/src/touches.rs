@@ -13,7 +13,7 @@ use session::{
 use crate::cluster::Cluster;
 use crate::event::Ticket;
 use crate::limits::{BATCH_DELTAS_MAX, RETRANSMIT_MS_MIN, TICK_MS, TOUCH_WAIT_MS_MAX, TOUCHES_MAX};
-use crate::message::{Batch, DeltaRefusal};
+use crate::message::{Batch, DeltaRefusal, Lane};
 
 /// Batches of touches count from this number, those of the outbox from 1.
 const BATCH_BASE: u64 = 1 << 62;
@@ -83,8 +83,15 @@ pub(crate) struct WaitingCommit {
 #[derive(Clone, Hash)]
 struct InFlight {
     peer: Incarnation,
+    lane: Lane,
     sent: Time,
     touches: Vec<(SessionKey, Touch)>,
+}
+
+impl InFlight {
+    const fn is_overdue(&self, now: Time) -> bool {
+        now.since(self.sent) > RETRANSMIT_MS_MIN
+    }
 }
 
 /// The touches of one shard that the owners lack.
@@ -106,7 +113,15 @@ pub(crate) struct Touches {
 impl Touches {
     /// True if a touch of this copy may wait now.
     pub(crate) fn may_wait(&self, copy: TouchedCopy, now: Time) -> bool {
-        now <= copy.late_after && !self.must_hurry && self.len() < TOUCHES_MAX
+        // Writes or repair may fill a link for so long that the other copies would expire.
+        let is_stuck = self.in_flight.values().next().is_some_and(|oldest| oldest.is_overdue(now));
+        now <= copy.late_after && !self.must_hurry && !is_stuck && self.len() < TOUCHES_MAX
+    }
+
+    /// On the lane of repair, touches delay no write, and arrive before the next digests. But when a
+    /// test has moved the clock, no fetch may overtake them.
+    pub(crate) const fn lane(&self) -> Lane {
+        if self.must_hurry { Lane::Live } else { Lane::Bulk }
     }
 
     pub(crate) fn add(&mut self, key: SessionKey, touch: Touch, now: Time) {
@@ -135,7 +150,7 @@ impl Touches {
     }
 
     pub(crate) fn is_due(&self, now: Time) -> bool {
-        self.due.is_some_and(|due| due <= now)
+        self.due.is_some_and(|due| due <= now || self.must_hurry)
     }
 
     pub(crate) fn take_commits(&mut self) -> BTreeMap<SessionKey, WaitingCommit> {
@@ -171,8 +186,8 @@ impl Touches {
                 let deltas = touches.iter().map(|(key, touch)| touch.delta(*key)).collect();
                 batches.push((peer, Batch { number, deltas }));
                 self.in_flight_touches += touches.len();
-                self.in_flight
-                    .insert(number, InFlight { peer, sent: now, touches: touches.to_vec() });
+                let (lane, touches) = (self.lane(), touches.to_vec());
+                self.in_flight.insert(number, InFlight { peer, lane, sent: now, touches });
             }
         }
         batches
@@ -198,17 +213,18 @@ impl Touches {
     }
 
     /// Forgets the batches that are lost. Their touches wait again, unless repair delivers them.
-    /// `is_lost` judges an overdue batch by its peer and the time when it was sent.
+    /// `is_lost` judges an overdue batch by its peer, its lane and the time when it was sent.
     pub(crate) fn handle_losses(
         &mut self,
         cluster: &Cluster,
         now: Time,
-        mut is_lost: impl FnMut(Incarnation, Time) -> bool,
+        mut is_lost: impl FnMut(Incarnation, Lane, Time) -> bool,
     ) {
         let mut lost = Vec::new();
-        for (number, InFlight { peer, sent, .. }) in &self.in_flight {
-            let is_overdue = now.since(*sent) > RETRANSMIT_MS_MIN;
-            if !cluster.is_reachable(*peer) || (is_overdue && is_lost(*peer, *sent)) {
+        for (number, batch) in &self.in_flight {
+            if !cluster.is_reachable(batch.peer)
+                || (batch.is_overdue(now) && is_lost(batch.peer, batch.lane, batch.sent))
+            {
                 lost.push(*number);
             }
         }

@@ -235,8 +235,8 @@ const METRICS: &[Metric] = &[
     counter(
         "replica_sent_bytes_total",
         "Bytes sent to other nodes: `control` (heartbeats, membership), `live` (requests and \
-         writes) or `bulk` (background synchronisation). Sustained high `bulk` traffic means that \
-         a member cannot catch up.",
+         writes) or `bulk` (background synchronisation, and renewed idle timeouts). If `bulk` \
+         traffic stays far above its usual level, a member cannot catch up.",
         By("lane", |status| {
             let lanes = status.network.lanes.iter();
             lanes.map(|(name, lane)| (*name, lane.bytes_sent as f64)).collect()

@@ -6,9 +6,10 @@ use axum::http::StatusCode;
 use replica::testing::Browser;
 use replica::{Health, Replica};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, COUNT, ID, app, set_cookies, until, until_health_says, until_ready, visited,
+    BrowserExt as _, COUNT, ID, app, reopen, set_cookies, signed_in, until, until_health_says,
+    until_ready, visited,
 };
 
 /// Promise P7: a restarted node finds its sessions before and after it has caught up.
@@ -55,6 +56,42 @@ async fn a_stop_flushes_a_thousand_unreplicated_writes() {
     }
     assert_eq!(cluster.node(2).status().sessions, SESSIONS);
     assert_eq!(cluster.node(3).status().sessions, SESSIONS);
+}
+
+/// With an idle timeout of 100 s, a read after this pause is a touch. The pause is real, because no
+/// touch waits once a clock was moved.
+const PAUSE: Duration = Duration::from_millis(5_100);
+
+/// Tests rule touches-travel-together (E5).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_sends_the_touches_that_wait() {
+    let cluster = Cluster::start_with("session.idle_timeout = '100s'").await;
+    let session = signed_in(cluster.node(1), "ada").await;
+    cluster.settled().await;
+    let before = reopen(cluster.node(2), &session).await.expires();
+    tokio::time::sleep(PAUSE).await;
+    Browser::with_session(&session).ok(cluster.app(1), "/whoami").await;
+    cluster.node(1).stop().await.unwrap();
+    for node in [2, 3] {
+        assert!(reopen(cluster.node(node), &session).await.expires() > before);
+    }
+}
+
+/// Tests rule touches-travel-together (E5).
+#[tokio::test]
+async fn a_test_may_move_the_clocks_right_after_a_read() {
+    let settings = "session.idle_timeout = '100s'\nreplication.mode = 'primary-backup'";
+    let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
+    let session = signed_in(cluster.node(1), "ada").await;
+    let without_copy =
+        (1..=3).find(|node| !cluster.node(*node).holds(session.id().as_ref().unwrap()));
+    let app = cluster.app(without_copy.expect("two of three nodes have a copy"));
+    let mut browser = Browser::with_session(&session);
+    tokio::time::sleep(PAUSE).await;
+    browser.ok(app, "/whoami").await;
+    // The login is then 105.1 s ago, and a copy looks idle after 105 s.
+    cluster.nodes().for_each(|node| node.advance_clock(Duration::from_secs(100)));
+    assert_eq!(browser.ok(app, "/whoami").await, "ada");
 }
 
 /// Balancers see the draining state before requests are refused.

@@ -6,7 +6,7 @@ use super::Node;
 use crate::ack::Ack;
 use crate::commit::Requester;
 use crate::event::{CommitOutcome, Ticket};
-use crate::message::{Commit, DeltaRefusal, Lane, Lifecycle, Message};
+use crate::message::{Commit, DeltaRefusal, Lifecycle, Message};
 use crate::touches::{Touch, TouchedCopy, WaitingCommit};
 
 impl Node {
@@ -76,8 +76,7 @@ impl Node {
     }
 
     pub(super) fn tick_touches(&mut self, now: Time) {
-        let lane = self.touch_lane();
-        let is_lost = |peer, sent| self.lanes.confirm_loss(peer, lane, sent);
+        let is_lost = |peer, lane, sent| self.lanes.confirm_loss(peer, lane, sent);
         self.touches.handle_losses(&self.cluster, now, is_lost);
         if self.touches.is_due(now) {
             self.send_touches(now);
@@ -91,14 +90,8 @@ impl Node {
         for (peer, batch) in self.touches.take_batches(&self.cluster, now) {
             self.counters.batches_sent += 1;
             self.counters.deltas_sent += batch.deltas.len() as u64;
-            self.send(peer, self.touch_lane(), Message::Deltas(batch));
+            self.send(peer, self.touches.lane(), Message::Deltas(batch));
         }
-    }
-
-    /// On the lane of repair, touches delay no write, and arrive before the next digests. But when a
-    /// test has moved the clock, no fetch may overtake them.
-    const fn touch_lane(&self) -> Lane {
-        if self.touches.must_hurry { Lane::Live } else { Lane::Bulk }
     }
 
     /// The answer says nothing about the batches of the outbox, so the outbox does not see it.
@@ -112,6 +105,10 @@ impl Node {
         self.touches.acknowledge(from, batch, refused, now);
         for (key, refusal) in refused {
             self.apply_refused_end(*key, refusal, now);
+        }
+        // A node that stops does not wait for the next tick.
+        if self.touches.must_hurry {
+            self.send_touches(now);
         }
     }
 }

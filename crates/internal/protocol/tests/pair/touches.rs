@@ -2,7 +2,7 @@
 
 use std::iter::from_fn;
 
-use protocol::limits::{TICK_MS, TOUCH_WAIT_MS_MAX, TOUCHES_MAX};
+use protocol::limits::{RETRANSMIT_MS_MIN, TICK_MS, TOUCH_WAIT_MS_MAX, TOUCHES_MAX};
 use protocol::{Ack, CommitOutcome, Envelope, Lane, Message, OpenOutcome, Ticket, TouchedCopy};
 use session::{SessionKey, Time, VersionVector, touch_granularity_ms};
 
@@ -165,6 +165,22 @@ fn a_touch_outlasts_a_cut_that_begins_while_it_waits() {
 
 /// Tests rule touches-travel-together (E5).
 #[test]
+fn no_touch_waits_while_earlier_ones_are_stuck() {
+    let mut net = Net::synced_with(3, |options| options.has_reliable_lanes = true);
+    net.create_everywhere(0, key(1));
+    net.create_everywhere(0, key(2));
+    pause(&mut net);
+    // No barrier is answered either, so the batches do not count as lost.
+    net.lose(|_| true);
+    read(&mut net, key(1));
+    net.run_ms(TOUCH_WAIT_MS_MAX + RETRANSMIT_MS_MIN + TICK_MS);
+    net.log.clear();
+    read(&mut net, key(2));
+    assert_eq!(net.count(is_deltas), 2);
+}
+
+/// Tests rule touches-travel-together (E5).
+#[test]
 fn a_node_that_stops_sends_its_touches_and_awaits_the_answers() {
     for (mut net, key) in with_and_without_copy() {
         let used = read(&mut net, key);
@@ -195,7 +211,9 @@ fn a_waiting_touch_does_not_undo_a_logout() {
     for (mut net, key) in with_and_without_copy() {
         read(&mut net, key);
         net.log_out(1, key, Ack::All);
+        net.log.clear();
         net.run_ms(2 * TOUCH_WAIT_MS_MAX);
+        assert_eq!(net.count(is_deltas), 2, "the touch leaves after the logout");
         for host in 0..3 {
             assert!(matches!(net.open(host, key, None), OpenOutcome::Ended(_)));
         }
