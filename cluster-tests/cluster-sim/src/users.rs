@@ -31,6 +31,7 @@ struct User {
 pub(crate) struct Users {
     users: Vec<User>,
     logins: usize,
+    losses: usize,
 }
 
 impl Users {
@@ -115,9 +116,15 @@ impl Users {
 
     /// A fault has happened that sessions need not survive. Ends must.
     pub(crate) fn allow_loss(&mut self) {
+        self.losses += 1;
         for user in self.users.iter_mut().filter(|user| user.expected == Expected::Alive) {
             user.expected = Expected::AliveOrLost;
         }
+    }
+
+    /// How many such faults have happened.
+    pub(crate) const fn losses(&self) -> usize {
+        self.losses
     }
 
     pub(crate) fn expect_expiry(&mut self) {

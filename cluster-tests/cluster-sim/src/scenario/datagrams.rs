@@ -1,7 +1,7 @@
 //! The datagrams of one request at a time, on ten nodes. Decision 039 accounts for them.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use replica::SessionId;
@@ -11,6 +11,7 @@ use test_support::client::Client;
 
 use crate::choices::{SECOND, shuffled};
 use crate::cluster::{Cluster, Mode};
+use crate::pages::READER_IDLE_TIMEOUT;
 
 const NODES: usize = 10;
 
@@ -22,6 +23,15 @@ const AFTERMATH: Duration = Duration::from_millis(10);
 
 /// If the backup has made the latest write, the two reads of a logout ask different owners.
 const LOGOUT_AFTER_BACKUP_MAX: u64 = 11;
+
+/// Their logins and their first reads take less than the 5 s after which a read is a touch.
+const PAUSING_VISITORS: usize = 2_000;
+
+const READS_PER_SECOND: u32 = 1_500;
+
+/// A touch takes about one datagram. One that leaves alone takes 19 in `all-to-all`, and 4 in
+/// `primary-backup`.
+const PER_TOUCH_MAX: f64 = 1.5;
 
 /// In `primary-backup`, each request of a signed-in visitor reaches a node without a copy.
 // Tests rule fetch-without-keeping (N3).
@@ -62,7 +72,48 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
     if cluster.mode == Mode::PrimaryBackup {
         of_logout_after_backup(cluster)?;
     }
+    of_touches(cluster)
+}
+
+/// Visitors read twice on any nodes, the second time after a pause. Only then does each read renew
+/// the idle timeout.
+// Tests rule touches-travel-together (E5).
+fn of_touches(cluster: &Cluster) -> Result<()> {
+    let mut clients = Vec::new();
+    for visitor in 0..PAUSING_VISITORS {
+        let mut client = Client::new();
+        let path = format!("/reader?reader{visitor}");
+        ensure!(cluster.get(&mut client, cluster.any_running(), &path)?.status == 200);
+        clients.push(client);
+    }
+    let before = deltas_sent(cluster)?;
+    let without = datagrams_of_reads(cluster, &mut clients)?;
+    ensure!(deltas_sent(cluster)? == before, "the first reads have caused touches");
+    sleep(READER_IDLE_TIMEOUT / 5);
+    let with = datagrams_of_reads(cluster, &mut clients)?;
+    let touches = PAUSING_VISITORS as u64;
+    ensure!(deltas_sent(cluster)? >= before + touches, "some reads have caused no touch");
+    let per_touch = with.saturating_sub(without) as f64 / touches as f64;
+    let result = format!("a touch takes {per_touch:.2} datagrams");
+    tracing::info!("{result}");
+    ensure!(per_touch <= PER_TOUCH_MAX, result);
     Ok(())
+}
+
+/// Each client reads once, at the rate of `cargo x bench service --loads pausing`.
+fn datagrams_of_reads(cluster: &Cluster, clients: &mut [Client]) -> Result<u64> {
+    let before = cluster.network.datagrams();
+    let began = Instant::now();
+    for (number, client) in (0..).zip(clients) {
+        sleep((SECOND * number / READS_PER_SECOND).saturating_sub(began.elapsed()));
+        request(cluster, client, cluster.any_running(), "/count", "")?;
+    }
+    sleep(SECOND);
+    Ok(cluster.network.datagrams() - before)
+}
+
+fn deltas_sent(cluster: &Cluster) -> Result<u64> {
+    (0..NODES).map(|node| Ok(cluster.status(node)?.counters["deltas_sent"])).sum()
 }
 
 fn of_logout_after_backup(cluster: &Cluster) -> Result<()> {

@@ -6,6 +6,7 @@
 mod conditions;
 mod events;
 mod full_stop;
+mod readers;
 mod relay;
 mod round;
 mod watch;
@@ -78,11 +79,18 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
         if setup.is_memory_full && number == ROUNDS {
             conditions::fill_memory(cluster)?;
         }
+        let losses = users.losses();
         let mut round = Round::new(cluster, setup, &mut users);
-        withdrawals::watch(cluster, || {
-            one_of(events::ALL)(&mut round, &Conditions::draw(setup))?;
-            cluster.await_health(HEALS_WITHIN)
-        })?;
+        let (healed, readers) = readers::read_during(cluster, || {
+            withdrawals::watch(cluster, || {
+                one_of(events::ALL)(&mut round, &Conditions::draw(setup))?;
+                cluster.await_health(HEALS_WITHIN)
+            })
+        });
+        healed?;
+        if users.losses() == losses {
+            readers?;
+        }
         users.check(cluster)?;
     }
     Ok(())
