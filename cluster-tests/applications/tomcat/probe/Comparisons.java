@@ -4,6 +4,7 @@ import java.util.Iterator;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.logging.Logger;
 import org.apache.catalina.Host;
@@ -50,6 +51,9 @@ final class Comparisons {
         equal("the API without sticky routing", Comparisons::alternatingTour);
         both("single sign-on ends with a timeout", 0, Comparisons::signOnAfterTimeout);
         both("single sign-on ends with a logout elsewhere", "form form", Comparisons::signOnAfterLogout);
+        // With DeltaManager, the logout itself waits for the listeners of the other Tomcat.
+        Probe.check("single sign-on ends although a listener is slow",
+                () -> Probe.expect("form", signOnDuringListener(ours)));
         both("single sign-on outlives a timeout of one application", "ada",
                 Comparisons::signOnOfTwoApplications);
         both("single sign-on forgets an application that stops", "form", Comparisons::signOnAfterStop);
@@ -200,6 +204,27 @@ final class Comparisons {
             String answer = browser.get(A, "account");
             Probe.await("the other session ends", () -> second.manager(A).getActiveSessions() == 0);
             return answer + " " + other.get(A, "account");
+        });
+    }
+
+    private static Object signOnDuringListener(Pair pair) throws Exception {
+        return withSignOn(pair, same -> {
+            Site site = pair.deploy().withoutBackground();
+            Browser browser = site.browser().signIn(A, A);
+            Semaphore listener = new Semaphore(0);
+            site.application(A).atEnd = listener::acquireUninterruptibly;
+            Future<String> answer;
+            try {
+                browser.copyFor(site).run(B, "invalidate");
+                Probe.await("the listener of A runs", listener::hasQueuedThreads);
+                answer = browser.getInBackground(A, "account");
+                // The request must arrive while the listener runs.
+                Thread.sleep(SLOW_REQUEST_MS);
+            } finally {
+                site.application(A).atEnd = () -> {};
+                listener.release();
+            }
+            return answer.get();
         });
     }
 

@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
 import org.apache.catalina.Context;
 import org.apache.catalina.DistributedManager;
 import org.apache.catalina.LifecycleException;
@@ -35,6 +36,9 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
 
     /** The copies by their time of creation, which stays when another Tomcat changes the id. */
     private final Map<Long, List<ReplicaSession>> copiesByCreation = new ConcurrentHashMap<>();
+
+    /** The copies that have left the inherited map, and whose listeners may still run. */
+    private final Map<String, ReplicaSession> endingCopies = new ConcurrentHashMap<>();
 
     private String node = NodeClient.DEFAULT_NODE;
     private String passwordFile;
@@ -164,6 +168,7 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         }
         sessions.clear();
         copiesByCreation.clear();
+        endingCopies.clear();
         if (client != null) {
             client.closeIdleConnections();
         }
@@ -305,6 +310,31 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         copy.assignId(newId);
         if (!oldId.equals(newId)) {
             sessions.remove(oldId, copy);
+        }
+    }
+
+    /** Removes a copy whose listeners are about to hear of its end. */
+    void beginEnd(ReplicaSession copy) {
+        endingCopies.put(copy.getIdInternal(), copy);
+        remove(copy);
+    }
+
+    void completeEnd(ReplicaSession copy) {
+        endingCopies.remove(copy.getIdInternal(), copy);
+        copy.listenersDone.countDown();
+    }
+
+    /** If the copy with this id is ending, waits until its listeners have heard of that. */
+    void awaitEnd(String id) {
+        ReplicaSession copy = endingCopies.get(id);
+        try {
+            if (copy != null && !copy.listenersDone.await(timeout, TimeUnit.MILLISECONDS)) {
+                throw new NodeUnavailableException("The listeners of an ended session have run for "
+                        + timeout + " ms. Make sessionDestroyed return sooner.", null);
+            }
+        } catch (InterruptedException e) {
+            Thread.currentThread().interrupt();
+            throw new NodeUnavailableException("Interrupted while a session ends.", e);
         }
     }
 

@@ -3,6 +3,7 @@ package replica.tomcat;
 import java.io.Serializable;
 import java.security.Principal;
 import java.util.Enumeration;
+import java.util.concurrent.CountDownLatch;
 import org.apache.catalina.authenticator.Constants;
 import org.apache.catalina.session.StandardSession;
 import replica.tomcat.SessionStore.End;
@@ -15,6 +16,9 @@ final class ReplicaSession extends StandardSession {
     private static final long serialVersionUID = 1L;
 
     final transient SessionSync sync;
+
+    /** Opens when this copy has ended, and its listeners have returned. */
+    final transient CountDownLatch listenersDone = new CountDownLatch(1);
 
     private final transient ReplicaManager owner;
 
@@ -162,15 +166,20 @@ final class ReplicaSession extends StandardSession {
 
     /** Invalidates this copy of a session that the node no longer has. */
     synchronized void endCopy(boolean tellsApplication) {
-        if (!isValid || expiring) {
+        if (expiring) {
             return;
         }
-        if (!tellsApplication) {
-            // Single sign-on and WebSockets keep state on each Tomcat.
-            fireSessionEvent(SESSION_DESTROYED_EVENT, null);
-            unbindLocalAttributes();
+        try {
+            if (isValid && !tellsApplication) {
+                // Single sign-on and WebSockets keep state on each Tomcat.
+                fireSessionEvent(SESSION_DESTROYED_EVENT, null);
+                unbindLocalAttributes();
+            }
+            // This ignores a copy that is no longer valid.
+            super.expire(tellsApplication);
+        } finally {
+            owner.completeEnd(this);
         }
-        super.expire(tellsApplication);
     }
 
     /** Single sign-on takes the end of a session that looks idle for a timeout. */

@@ -65,10 +65,14 @@ final class ScopeValve extends ValveBase {
 
     private static void prepareSession(Request request, RequestScope scope) {
         try {
-            Routes.bind(request, (ReplicaManager) request.getContext().getManager());
+            ReplicaManager manager = (ReplicaManager) request.getContext().getManager();
+            Routes.bind(request, manager);
             if (hasValve(request.getHost(), SingleSignOn.class)) {
                 // That valve trusts its cookie until this Tomcat learns of the session's end.
-                request.getContext().getManager().findSession(request.getRequestedSessionId());
+                String id = request.getRequestedSessionId();
+                if (id != null && manager.findSession(id) == null) {
+                    manager.awaitEnd(id);
+                }
             }
         } catch (NodeUnavailableException e) {
             scope.noteFailure(e);

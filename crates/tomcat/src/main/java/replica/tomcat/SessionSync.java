@@ -405,7 +405,7 @@ final class SessionSync {
     private void noteEnd(boolean tellsApplication) {
         tellsEnd = tellsApplication;
         hasEnded = true;
-        manager.remove(session);
+        manager.beginEnd(session);
     }
 
     private void tell(News news) {
