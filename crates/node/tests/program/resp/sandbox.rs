@@ -78,8 +78,12 @@ fn memory_and_recursion_have_limits() {
 #[test]
 fn json_has_the_memory_of_its_script_even_if_that_catches_errors() {
     const MEMORY: &str = "bytes of memory";
+    // With little memory left, even a busy machine uses it up before the script's time is over.
+    const FILL: &str = "local json = '[' .. ('{\"a\":0},'):rep(2e4) .. '0]'
+        local full = {} for i = 1, 1400 do full[i] = string.char(i % 200):rep(4000 + i / 200) end";
     assert_refused(&[
-        ("pcall(cjson.decode, '[' .. ('{\"a\":0},'):rep(1e5) .. '0]')", MEMORY),
+        (&format!("{FILL} error('filled')"), "filled"),
+        (&format!("{FILL} pcall(cjson.decode, json)"), MEMORY),
         (
             "local t = {('x'):rep(1e5)} for _ = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
             MEMORY,
