@@ -344,6 +344,33 @@ impl Crowd {
         let (requests, measured) = run_clients::<u64>(servers, load, run_client)?;
         Ok(Measurement { requests: requests.iter().sum(), ..measured })
     }
+
+    /// Each visitor sends one request. The requests are spread evenly over the length of the load,
+    /// and one in ten writes. A request that is refused fails the load.
+    pub(crate) fn visit_evenly(&self, servers: &Servers, load: Load) -> Result<Measurement> {
+        let run_client = |number: usize, mut http: Client, until: Instant| {
+            let mut jars = self.0[number].lock();
+            let turns = (jars.len() * load.clients) as f64;
+            let mut latencies = Vec::new();
+            for (visitor, jar) in jars.iter_mut().enumerate() {
+                let turn = (visitor * load.clients + number) as f64;
+                let time_left = until.saturating_duration_since(Instant::now());
+                run_for(time_left.saturating_sub(load.length.mul_f64(1.0 - turn / turns)));
+                http.jar = std::mem::take(jar);
+                let path = if fastrand::u8(..10) == 0 { "/incr" } else { "/count" };
+                let sent = Instant::now();
+                http.get_ok(random_node(&servers.addresses), path)?;
+                latencies.push(sent.elapsed());
+                *jar = std::mem::take(&mut http.jar);
+            }
+            Ok(latencies)
+        };
+        let (latencies, mut measured) = run_clients(servers, load, run_client)?;
+        let latencies = latencies.concat();
+        measured.requests = latencies.len() as u64;
+        measured.set_percentiles(latencies);
+        Ok(measured)
+    }
 }
 
 /// Writes on one node, and reads on another until the value is there, for this long. Returns the

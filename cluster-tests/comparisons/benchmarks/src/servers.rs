@@ -136,6 +136,16 @@ enum Backend {
 
 impl Servers {
     pub(crate) fn start(kind: Kind, program: &NodeProgram, nodes: usize) -> Result<Self> {
+        Self::start_with(kind, program, nodes, &[])
+    }
+
+    /// The same with further variables, if the service is `replica-node`.
+    pub(crate) fn start_with(
+        kind: Kind,
+        program: &NodeProgram,
+        nodes: usize,
+        variables: &[(&str, &str)],
+    ) -> Result<Self> {
         let mode = match kind {
             Kind::AllToAll => Mode::AllToAll,
             Kind::PrimaryBackup => Mode::PrimaryBackup,
@@ -147,7 +157,7 @@ impl Servers {
             Kind::TomcatReplica => return tomcat_with_nodes(program, nodes),
             Kind::NoSessions => return axum_nodes(nodes, &[], Vec::new(), Vec::new()),
         };
-        let variables = &[("REPLICA__REPLICATION__MODE", mode.name())];
+        let variables = &[variables, &[("REPLICA__REPLICATION__MODE", mode.name())]].concat();
         let servers = Self::start_cluster(program, nodes, Setup { variables, ..Setup::default() })?;
         servers.cluster().context("no cluster")?.wait_for_full_copies()?;
         Ok(servers)
@@ -213,9 +223,18 @@ impl Servers {
     /// Bytes that the nodes have sent to each other, without IP and UDP headers. Only
     /// `replica-node` counts them.
     pub(crate) fn bytes_between_nodes(&self) -> Result<Option<u64>> {
+        self.sum_of("network.bytes_sent")
+    }
+
+    /// The same for deltas.
+    pub(crate) fn deltas_sent(&self) -> Result<Option<u64>> {
+        self.sum_of("counters.deltas_sent")
+    }
+
+    fn sum_of(&self, counter: &str) -> Result<Option<u64>> {
         let Some(cluster) = self.cluster() else { return Ok(None) };
         let running = cluster.running().into_iter();
-        running.map(|node| cluster.counter(node, "network.bytes_sent")).sum::<Result<_>>().map(Some)
+        running.map(|node| cluster.counter(node, counter)).sum::<Result<_>>().map(Some)
     }
 
     /// What the nodes have sent to each other since `before`, for each write.

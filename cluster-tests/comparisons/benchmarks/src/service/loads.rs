@@ -44,6 +44,11 @@ pub(super) enum LoadName {
     Propagation,
     /// The memory of a session
     Memory,
+    /// Many visitors pause, so that each request renews the idle timeout; one in ten writes
+    Pausing,
+    /// The same requests without the pause. They are a part of that load
+    #[value(skip)]
+    NoPause,
 }
 
 impl LoadName {
@@ -51,7 +56,7 @@ impl LoadName {
     pub(super) const fn suits(self, kind: Kind) -> bool {
         match self {
             Self::HalfWrites | Self::Logins | Self::Parallel => true,
-            Self::FewWrites => {
+            Self::FewWrites | Self::Pausing | Self::NoPause => {
                 !kind.is_tomcat() || matches!(kind, Kind::TomcatDeltaSync | Kind::TomcatReplica)
             }
             Self::Pages | Self::ListPages | Self::BeanPages => {

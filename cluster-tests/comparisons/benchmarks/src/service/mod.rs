@@ -1,6 +1,7 @@
 //! The same service with different ways to store sessions, under the same load.
 
 mod loads;
+mod pausing;
 mod report;
 mod sizes;
 
@@ -18,6 +19,7 @@ use serde::Serialize;
 use crate::load::{self, Load, Measurement, Mix, Routing, quantile_ms};
 use crate::servers::{Kind, NODES, Servers};
 use loads::LoadName;
+use pausing::PausingTable;
 use sizes::SizesTable;
 
 /// The time for a message and its answer between two machines of a data centre.
@@ -56,7 +58,8 @@ pub(crate) struct Settings {
     #[arg(long, value_enum, value_delimiter = ',')]
     loads: Vec<LoadName>,
     /// Numbers of nodes, separated by commas. With other numbers than 3, only all-to-all,
-    /// primary-backup and redis run, and only the loads few-writes and half-writes
+    /// primary-backup, redis and redis-replicas run, and only the loads few-writes, half-writes
+    /// and pausing
     #[arg(long, value_delimiter = ',', default_values_t = [NODES])]
     nodes: Vec<usize>,
     /// Rounds after those that warm up. In each, the services take turns at every load
@@ -109,7 +112,12 @@ impl Settings {
         if kinds.is_empty() {
             kinds.extend(Kind::value_variants());
         }
-        kinds.retain(|kind| nodes == NODES || sizes::KINDS.contains(kind));
+        if nodes != NODES {
+            let has_pausing = self.loads(nodes).contains(&LoadName::Pausing);
+            kinds.retain(|kind| {
+                sizes::KINDS.contains(kind) || (has_pausing && *kind == Kind::RedisReplicas)
+            });
+        }
         kinds
     }
 
@@ -117,7 +125,11 @@ impl Settings {
     fn loads(&self, nodes: usize) -> Vec<LoadName> {
         let mut loads = LoadName::value_variants().to_vec();
         loads.retain(|load| self.loads.is_empty() || self.loads.contains(load));
-        loads.retain(|load| nodes == NODES || sizes::LOADS.iter().any(|(name, _)| name == load));
+        if nodes != NODES {
+            loads.retain(|load| {
+                *load == LoadName::Pausing || sizes::LOADS.iter().any(|(name, _)| name == load)
+            });
+        }
         loads
     }
 
@@ -151,6 +163,8 @@ struct Contender {
     servers: Servers,
     /// The same service with [`ROUND_TRIP`] between its machines.
     distant: Option<Servers>,
+    /// The same nodes with a short idle timeout.
+    with_short_timeout: Option<Servers>,
     /// Memory of all processes together, for each session.
     bytes_per_session: Option<f64>,
     /// Rounds with the same index ran at the same time in all services.
@@ -203,8 +217,18 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
         kinds.iter().try_for_each(|kind| kind.check_requirements())?;
     }
     let mut sizes = SizesTable::default();
+    let mut pausing = PausingTable::default();
     for &nodes in &settings.nodes {
         let contenders = run_size(settings, nodes)?;
+        let loads = settings.loads(nodes);
+        if loads.contains(&LoadName::Pausing) {
+            pausing.add(nodes, &contenders);
+            settings.output.write_part("service", "pausing", &pausing.markdown())?;
+        }
+        // The other tables would be empty.
+        if loads == [LoadName::Pausing] {
+            continue;
+        }
         if nodes == NODES {
             report::write(settings, &contenders)?;
         }
@@ -272,12 +296,18 @@ fn start(settings: &Settings, nodes: usize, progress: &Progress) -> Result<Vec<C
                 true => Servers::start_distant(kind, program, ROUND_TRIP / 2)?,
                 false => None,
             };
+            let mut with_short_timeout = None;
+            if needs(LoadName::Pausing) && servers.cluster().is_some() {
+                let variables = [("REPLICA__SESSION__IDLE_TIMEOUT", pausing::IDLE_TIMEOUT)];
+                with_short_timeout = Some(Servers::start_with(kind, program, nodes, &variables)?);
+            }
             contenders.push(Contender {
                 title,
                 kind,
                 is_baseline,
                 servers,
                 distant,
+                with_short_timeout,
                 bytes_per_session,
                 rounds: Vec::new(),
             });
@@ -368,6 +398,10 @@ fn measure(
         LoadName::Propagation => {
             round.propagation = Some(Propagation::measure(servers)?);
             return Ok(());
+        }
+        LoadName::Pausing | LoadName::NoPause => {
+            let servers = contender.with_short_timeout.as_ref().unwrap_or(servers);
+            return pausing::measure(servers, load, round);
         }
         LoadName::Memory => unreachable!("memory is measured once, before the rounds"),
     };

@@ -125,6 +125,8 @@ fn rounds_json(contender: &Contender) -> Value {
             "bean_pages": load(LoadName::BeanPages),
             "reads": load(LoadName::Reads),
             "distant": load(LoadName::Distant),
+            "pausing": load(LoadName::Pausing),
+            "no_pause": load(LoadName::NoPause),
         });
         json!({
             "mixed": load(LoadName::HalfWrites),
