@@ -12,8 +12,8 @@ const CRATES: [Layers; 3] = [
         "crates/internal/protocol/src/",
         "limits counters violation ack range session_events wire_version retry_budget codec \
          membership liveness options profile persistence store cluster unavailable event message \
-         wire lanes users ends outbox reporter unsynced commit repair handoff memory capacity read \
-         node withdrawal",
+         wire lanes users ends touches outbox reporter unsynced commit repair handoff memory \
+         capacity read node withdrawal",
     ),
     (
         "crates/internal/keyspace/src/",
