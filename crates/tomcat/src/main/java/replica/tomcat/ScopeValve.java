@@ -76,8 +76,6 @@ final class ScopeValve extends ValveBase {
             }
         } catch (NodeUnavailableException e) {
             scope.noteFailure(e);
-        } catch (IOException e) {
-            scope.noteFailure(new NodeUnavailableException(e.getMessage(), e));
         }
     }
 
