@@ -84,8 +84,9 @@ fn json_has_the_memory_of_its_script_even_if_that_catches_errors() {
     assert_refused(&[
         (&format!("{FILL} error('filled')"), "filled"),
         (&format!("{FILL} pcall(cjson.decode, json)"), MEMORY),
+        // A control character takes six bytes, so the output grows quickly.
         (
-            "local t = {('x'):rep(1e5)} for _ = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
+            r"local t = {('\1'):rep(1e5)} for _ = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
             MEMORY,
         ),
     ]);
