@@ -278,8 +278,9 @@ mod tests {
 
     #[test]
     fn a_request_is_unsent_only_if_there_was_no_connection() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
+        // Another test could get a port of the system once the server has released it.
+        let address = crate::ports::free_tcp_ports(1).unwrap()[0];
+        let listener = TcpListener::bind(address).unwrap();
         let crash = move || BufReader::new(listener.accept()?.0).read_line(&mut String::new());
         let server = std::thread::spawn(crash);
         let mut client = Client::new();
