@@ -12,7 +12,12 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 11] = [
+const RELEASES: [ReleaseTraits; 12] = [
+    ReleaseTraits {
+        commit: "0a398527dab2e491569117a9f0ceaed59fe14298",
+        wire_version: 7,
+        storage: Storage::SessionLog,
+    },
     ReleaseTraits {
         commit: "878def90d3b7a79fb3110b556fca9e5909e72cd0",
         wire_version: 7,
