@@ -70,9 +70,6 @@ pub enum WriteError {
         /// The error of the codec.
         source: Box<dyn StdError + Send + Sync>,
     },
-    /// No longer occurs: edits after a sign-out go to a new anonymous session.
-    #[error("the session was signed out in this request: sign in before editing again")]
-    SignedOut,
     /// The request made more edits than fit into one commit.
     #[error("one request makes more than {max} edits: save in between")]
     TooMany {

@@ -58,7 +58,6 @@ mod cluster;
 pub mod config;
 mod error;
 mod fatal;
-mod former_names;
 pub mod limits;
 #[cfg(feature = "local")]
 mod local;
@@ -95,8 +94,6 @@ pub use error::{
     CommitError, Error, OpenError, ReadError, RefreshError, Result, StartError, StopError,
     WriteError,
 };
-#[expect(deprecated, reason = "exported for the programs that still use them")]
-pub use former_names::{Kind, Name, Report, User};
 pub use persistence::{PersistenceStatus, RestoreStatus};
 pub use protocol::wire::WIRE_VERSION;
 pub use protocol::{Ack, AckReport};

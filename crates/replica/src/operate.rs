@@ -137,7 +137,7 @@ impl Replica {
                 if self.shared.is_closing.load(Ordering::Relaxed) {
                     return Err("it has stopped".to_owned());
                 }
-                Ok(status.to_json())
+                Ok(json!(status))
             }
             Request::Drain => {
                 self.shared.drain_requested.send_replace(true);

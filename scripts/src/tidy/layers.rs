@@ -38,8 +38,8 @@ fn check_crate(tree: &Tree, (folder, modules): Layers) -> Vec<Finding> {
     for (file, rust) in tree.rust().filter(|(file, _)| !file.is_test()) {
         let Some(path) = file.path.strip_prefix(folder) else { continue };
         let module = first_name(path);
-        // The root exports everything, also under former names. Only tests use the last two.
-        if matches!(module, "lib" | "former_names" | "fixtures" | "test_host") {
+        // The root exports everything. Only tests use the last two.
+        if matches!(module, "lib" | "fixtures" | "test_host") {
             continue;
         }
         let Some(own_rank) = rank(module) else {

@@ -22,13 +22,11 @@
 //! host       the node, and how keys and records map onto its users and sessions
 //! ```
 //!
-//! All layers share `limits`, `error` and `types`. `former_names` keeps the released methods that
-//! programs may still call. Log events name their targets, so a filter survives the move of a file.
+//! All layers share `limits`, `error` and `types`.
 
 mod atomicity;
 mod commands;
 mod error;
-mod former_names;
 mod host;
 mod layout;
 mod limits;

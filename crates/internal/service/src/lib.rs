@@ -146,5 +146,5 @@ fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
 }
 
 async fn status(State(replica): State<Replica>) -> Json<serde_json::Value> {
-    Json(replica.status().to_json())
+    Json(replica.status())
 }

@@ -238,9 +238,9 @@ pub enum Fault {
     /// With fixed members, every member must hold every session.
     #[error("does not work with fixed members; replace cluster.members with cluster.seeds")]
     FixedMembers,
-    /// `node.data_dir` cannot be used.
-    #[error("cannot be used: {0}")]
-    DataDir(super::OpenStoreError),
+    /// `node.data_dir` cannot be created.
+    #[error("cannot be used: {0}; name a folder that this node can write to")]
+    DataDir(std::io::Error),
     /// The value contradicts another one.
     #[error("{relation} {other}; {remedy}")]
     Contradiction {

@@ -22,7 +22,6 @@ mod check;
 mod cluster;
 mod cookie;
 mod credentials;
-mod data_dir_error;
 mod effective;
 mod error;
 pub(crate) mod host;
@@ -65,7 +64,6 @@ pub use ::session::{SessionLimits, TokenKeys};
 pub use credentials::operator_from_env;
 #[doc(hidden)]
 pub use credentials::{node_for_operator, operator_from};
-pub use data_dir_error::{Corruption, OpenStoreError};
 #[doc(hidden)]
 pub use effective::EffectiveSetting;
 pub use memory::Memory;

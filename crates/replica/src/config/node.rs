@@ -41,7 +41,7 @@ fn listen(text: &str) -> Result<SocketAddr, Fault> {
     local_address(text).ok_or_else(|| Fault::must_be(expected))
 }
 
-/// Refuses a wildcard in `node.advertise`. [`read`] only drops it, because 0.1.0 started with one.
+/// Refuses a wildcard in `node.advertise`. [`read`] only drops it, so that the node starts.
 pub(super) fn check_advertise(layers: &Layers) -> Result<(), ConfigError> {
     let mut checker = Checker::new(layers);
     checker.parse(ADVERTISE, advertise);

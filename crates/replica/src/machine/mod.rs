@@ -10,7 +10,7 @@ use std::path::Path;
 
 use transport::Identity;
 
-use crate::config::{Config, ConfigError, Fault, OpenStoreError, host};
+use crate::config::{Config, ConfigError, Fault, host};
 use crate::error::StartError;
 use crate::persistence::{Folder, InUse, take_latest_free};
 use crate::secrets::Secrets;
@@ -45,8 +45,7 @@ impl Config {
 pub(crate) fn create_data_dir(config: &Config) -> Result<(), ConfigError> {
     let directory = config.node().data_dir.as_ref().filter(|_| !config.cluster().is_fixed());
     let Some(directory) = directory else { return Ok(()) };
-    fs::create_dir_all(directory).map_err(|source| {
-        let error = OpenStoreError::Io { file: directory.clone(), source };
+    fs::create_dir_all(directory).map_err(|error| {
         config.refused("node.data_dir", format!("{directory:?}"), Fault::DataDir(error))
     })
 }

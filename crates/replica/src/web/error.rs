@@ -53,7 +53,7 @@ impl Error {
                 }
             }
             Self::Open(OpenError::NoLayer)
-            | Self::Write(Write::Encode { .. } | Write::Unreadable { .. } | Write::SignedOut)
+            | Self::Write(Write::Encode { .. } | Write::Unreadable { .. })
             | Self::Read(ReadError::Decode { .. })
             | Self::Commit(Commit::TooLate) => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Open(OpenError::Unavailable)
@@ -64,7 +64,7 @@ impl Error {
     }
 
     /// The message with its cause, if this error says that a session is unavailable and the cause
-    /// is known. The error cannot carry it: its variants are released.
+    /// is known.
     pub(super) fn with_cause(
         &self,
         reason: impl FnOnce() -> Option<UnavailableReason>,

@@ -151,20 +151,11 @@ impl<S: Send + Sync> FromRequestParts<S> for LoginSession {
 #[derive(Clone, Debug)]
 pub struct AuthUser(pub UserName);
 
-impl AuthUser {
-    /// Both extractor traits have a function of this name. An inherent function wins over them, so
-    /// the call is not ambiguous in a program that imports both.
-    #[doc(hidden)]
-    pub async fn from_request_parts<S: Sync>(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        Session::from_extensions(&parts.extensions).await?.require_user().map(Self)
-    }
-}
-
 impl<S: Send + Sync> FromRequestParts<S> for AuthUser {
     type Rejection = Error;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        Self::from_request_parts(parts, state).await
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
+        Session::from_extensions(&parts.extensions).await?.require_user().map(Self)
     }
 }
 

@@ -259,7 +259,7 @@ async fn large_hashes_and_sets_are_changed_and_renamed_whole() {
     assert!(sorted.iter().map(|it| (&it.0[..], it.1)).eq(scores(-0.5)));
     assert_eq!(keys.hash_remove(key("HASH"), &many).await, Ok(8_000));
     assert_eq!(keys.remove_members(key("SET"), &many).await, Ok(8_000));
-    assert_eq!(keys.remove_by_score(key("SORTED"), |_| true).await, Ok(8_000));
+    assert_eq!(keys.remove_scores_within(key("SORTED"), ..).await, Ok(8_000));
     assert_eq!(scan(&keys).await, BTreeSet::new());
 
     let mut added = 0;

@@ -181,8 +181,7 @@ impl<H: Host> Batch<H> {
     pub async fn keep_turns(&mut self) -> bool {
         let is_lost = join_all(self.turns.0.iter_mut().map(Turn::keep)).await.contains(&false);
         if is_lost {
-            tracing::debug!(target: "keyspace::batches",
-                "a running script or transaction has lost its lease");
+            tracing::debug!("a running script or transaction has lost its lease");
         }
         !is_lost
     }

@@ -116,7 +116,7 @@ impl<H: Host> Claim<'_, H> {
         };
         self.state = ClaimState::Decided(None);
         let proceeds = self.without_turn == WithoutTurn::Proceed;
-        tracing::debug!(target: "keyspace::claims", proceeds,
+        tracing::debug!(proceeds,
             "a command has missed the lease of its key");
         match self.without_turn {
             WithoutTurn::Proceed => Ok(()),

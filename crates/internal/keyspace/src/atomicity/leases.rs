@@ -206,7 +206,7 @@ impl<H: Host> Keyspace<H> {
                     if self.may_end(other, first_seen) {
                         let is_own =
                             self.host().is_own_process(other.data.header.created.incarnation);
-                        debug!(target: "keyspace::leases", is_own, seen_for = ?first_seen.elapsed(),
+                        debug!(is_own, seen_for = ?first_seen.elapsed(),
                             "taking over a lease");
                         self.start_ending(other);
                     }

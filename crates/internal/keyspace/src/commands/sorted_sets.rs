@@ -145,19 +145,6 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Removes the members for whose score `is_removed` is true, and returns their number. It reads
-    /// the whole key.
-    pub async fn remove_by_score(
-        &self,
-        key: Key<'_>,
-        is_removed: impl Fn(f64) -> bool,
-    ) -> Result<usize> {
-        let entry = self.entry_to_change(key).await?;
-        let mut removed = scores_of(&entry, |_| true)?;
-        removed.retain(|_, score| is_removed(*score));
-        self.remove_scored(key, &entry, &removed).await
-    }
-
     /// Removes the members whose score is in this range, and returns their number.
     pub async fn remove_scores_within(
         &self,

@@ -98,7 +98,7 @@ impl<H: Host> Keyspace<H> {
         self.end_all(&std::mem::take(&mut entry.dead), EXPIRED).await?;
         if std::mem::take(&mut entry.has_expired) {
             if key.database == DATABASES && key.name.starts_with(LEASE_PREFIX.as_bytes()) {
-                tracing::debug!(target: "keyspace::writing", "ended a lease that has expired");
+                tracing::debug!("ended a lease that has expired");
             }
             count(&self.inner.expired);
             self.announce("expired", key);
