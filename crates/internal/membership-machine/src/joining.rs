@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
+use protocol::wire::{WIRE_VERSION, versions};
 use protocol::{CommandError, MembershipCommand, MemoryUse, View};
 use smol_str::SmolStr;
 
 use crate::inputs::{LocalNode, ShardStatus};
-use crate::knowledge::Knowledge;
+use crate::knowledge::{Knowledge, speaks_version_of};
 use crate::output::Output;
 use crate::proposals::ProposalKind;
 use crate::raft::{AccessDenied, ProposeError};
@@ -94,14 +94,11 @@ impl Joining {
 
 fn find_blocker(known: &Knowledge, view: &View) -> Option<String> {
     // Rule version-overlap (W2).
-    if view.protocol > WIRE_VERSION {
-        return Some(CommandError::VersionTooOld(view.protocol).to_string());
-    }
-    if view.protocol < WIRE_VERSION_MIN {
+    if !speaks_version_of(view) {
         return Some(format!(
-            "the cluster still uses wire version {}: bring all members to release 0.3.0, and run \
-             `replica-node upgrade` against one of them",
-            view.protocol
+            "the cluster uses wire version {}, this node {}: run the same release as its members",
+            view.protocol,
+            versions()
         ));
     }
     if !known.shard_view.has_been_member() {

@@ -16,7 +16,7 @@ use crate::raft::{RaftGroup, RaftId, RaftNode};
 /// A message to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MembershipMessage {
-    /// The status of wire version 4.
+    /// Not sent.
     Retired0(Retired),
     /// Asks for the latest cluster snapshot.
     SnapshotRequest,
@@ -36,9 +36,9 @@ pub enum MembershipMessage {
         /// Encoded response.
         answer: Vec<u8>,
     },
-    /// The status of wire version 5.
+    /// Not sent.
     Retired5(Retired),
-    /// The same with a session log.
+    /// Not sent.
     Retired6(Retired),
     /// Status of the sender.
     Status(Box<NodeStatus>),
@@ -117,7 +117,7 @@ impl Default for NodeStatus {
 /// The Raft group of a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterGroup {
-    /// A voter of wire version 4 could be in no group.
+    /// Not sent.
     Retired0(Retired),
     /// The voter is in this group.
     Joined(RaftGroup),

@@ -41,11 +41,11 @@ impl ForgedRequest {
                 leader_commit: None,
             }),
             Self::Vote => RaftRequest::Vote { vote: Vote::new(HIGH_TERM, from), last_log_id: None },
-            Self::Snapshot => RaftRequest::snapshot(
+            Self::Snapshot => RaftRequest::Snapshot {
                 vote,
-                SnapshotMeta::default(),
-                Box::new(MembershipState::new(0)),
-            ),
+                meta: SnapshotMeta::default(),
+                membership_state: Box::new(MembershipState::new(0)),
+            },
         };
         wire::encode(&(RequestHeader { group, from, to }, request))
     }

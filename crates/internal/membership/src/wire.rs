@@ -7,12 +7,12 @@ use miniz_oxide::deflate::{CompressionLevel, compress_to_vec};
 use miniz_oxide::inflate::stream::{InflateState, inflate};
 use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
-use protocol::wire::{VERSION_BYTE_MIN, WIRE_VERSION};
+use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{MembershipCommand, MembershipState, codec, limits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::raft_types::{CommandResult, LogId, Membership, SnapshotMeta, TypeConfig, Vote};
+use crate::raft_types::{CommandResult, LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// Maximum size of a request or response, in bytes.
 pub(crate) const MESSAGE_BYTES_MAX: usize = limits::FRAME_BYTES_MAX;
@@ -45,10 +45,7 @@ pub(crate) enum RaftRequest {
     },
     Snapshot {
         vote: Vote,
-        last_log_id: Option<LogId>,
-        last_membership: Membership,
-        /// Part of the format, but no release acts on it.
-        snapshot_id: String,
+        meta: SnapshotMeta,
         membership_state: Box<MembershipState>,
     },
     /// A command to propose if the receiver leads. The sender waits this many milliseconds.
@@ -56,18 +53,6 @@ pub(crate) enum RaftRequest {
         command: MembershipCommand,
         wait_ms: u64,
     },
-}
-
-impl RaftRequest {
-    pub(crate) fn snapshot(
-        vote: Vote,
-        meta: SnapshotMeta,
-        membership_state: Box<MembershipState>,
-    ) -> Self {
-        let SnapshotMeta { last_log_id, last_membership } = meta;
-        let snapshot_id = String::new();
-        Self::Snapshot { vote, last_log_id, last_membership, snapshot_id, membership_state }
-    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -151,7 +136,7 @@ pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
 // Rule version-overlap (W2).
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RequestRejection> {
     let (first, body) = bytes.split_first().ok_or(RequestRejection::Undecodable)?;
-    if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&(first & !COMPRESSED)) {
+    if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&(first & !COMPRESSED)) {
         return Err(RequestRejection::UnsupportedVersion);
     }
     let message = if first & COMPRESSED == 0 {
@@ -211,7 +196,7 @@ mod tests {
             }
             let longer = [&bytes[..], &[0]].concat();
             assert_eq!(round_trip(&longer), Err(RequestRejection::Undecodable));
-            for version in [0, VERSION_BYTE_MIN - 1, WIRE_VERSION + 1] {
+            for version in [0, WIRE_VERSION_MIN - 1, WIRE_VERSION + 1] {
                 let other = [&[version], &bytes[1..]].concat();
                 assert_eq!(round_trip(&other), Err(RequestRejection::UnsupportedVersion));
             }
@@ -236,11 +221,11 @@ mod tests {
         commands.extend((0..1_000).map(|n| join(format!("node-{n}-of-a-large-cluster"))));
         let membership_state = Box::new(state_after(4_096, &commands));
         assert_eq!(membership_state.view().losses.len(), 4_096);
-        let request = RaftRequest::snapshot(
-            Vote::new(0, RaftId(0)),
-            SnapshotMeta::default(),
+        let request = RaftRequest::Snapshot {
+            vote: Vote::new(0, RaftId(0)),
+            meta: SnapshotMeta::default(),
             membership_state,
-        );
+        };
         let bytes = encode(&(HEADER, &request));
         assert!(bytes.len() < MESSAGE_BYTES_MAX / 8, "{}", bytes.len());
         assert!(decode::<(RequestHeader, RaftRequest)>(&bytes).is_ok());
@@ -297,7 +282,7 @@ mod tests {
         let version = bytes[0] & !COMPRESSED;
         let pass_on = |bytes: &[u8]| decode::<T>(bytes).map(|message| encode(&message));
         let result = pass_on(bytes);
-        if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version) {
+        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
             assert_eq!(result, Err(RequestRejection::UnsupportedVersion));
         } else if let Ok(passed_on) = &result {
             assert_eq!(pass_on(passed_on), result);

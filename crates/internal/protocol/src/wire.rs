@@ -12,14 +12,10 @@ use crate::liveness::Heartbeat;
 use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
 use crate::profile::NodeProfile;
-pub use crate::wire_version::{VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN};
+pub use crate::wire_version::{WIRE_VERSION, WIRE_VERSION_MIN};
 
 /// Stands in place of the variant of a [`Message`], before a batch in [`compact`] form.
 const COMPACT_BATCH: u8 = 200;
-
-/// From this version on, a [`Hello`] names the versions that its sender supports. Its format is the
-/// same in all later versions.
-const HELLO_VERSION: u8 = 3;
 
 const ENVELOPE: u8 = 1;
 const HEARTBEAT: u8 = 2;
@@ -30,7 +26,8 @@ const PROFILE: u8 = 6;
 const PART: u8 = 7;
 const LAST_PART: u8 = 8;
 
-/// Introduction that two processes exchange when they connect.
+/// Introduction that two processes exchange when they connect. Its format is the same in all wire
+/// versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Latest wire version that the sender supports: the first byte.
@@ -133,7 +130,7 @@ impl Frame {
     // Rule frame-format (W1).
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let (version, kind, body) = split(bytes)?;
-        if !(VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version) {
+        if !(WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version) {
             return Err(WireError::Version(version));
         }
         match kind {
@@ -165,9 +162,6 @@ impl Hello {
     // Rule version-overlap (W2).
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let (version, kind, body) = split(bytes)?;
-        if version < HELLO_VERSION {
-            return Err(WireError::Version(version));
-        }
         match kind {
             HELLO => Ok(Self { version, ..decode(body)? }),
             kind => Err(WireError::Kind(kind)),

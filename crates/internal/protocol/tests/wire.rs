@@ -6,9 +6,7 @@
 mod values;
 
 use protocol::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
-use protocol::wire::{
-    Frame, Hello, VERSION_BYTE_MIN, WIRE_VERSION, WIRE_VERSION_MIN, WireError, versions,
-};
+use protocol::wire::{Frame, Hello, WIRE_VERSION, WIRE_VERSION_MIN, WireError, versions};
 use protocol::{Batch, Envelope, MemoryPressure, Message};
 use session::{
     Delta, DeltaBody, Edit, EncodedValue, HybridClock, Incarnation, SessionKey, SessionLimits,
@@ -71,7 +69,7 @@ fn a_corrupt_byte_causes_no_panic() {
 }
 
 /// Tests rules frame-format (W1) and version-overlap (W2): for an unsupported version, the error
-/// names it, and every introduction since version 3 names the supported range.
+/// names it, and every introduction names the supported range.
 #[test]
 fn the_error_names_an_unsupported_wire_version() {
     let (_, frame) = frames().remove(0);
@@ -79,15 +77,13 @@ fn the_error_names_an_unsupported_wire_version() {
     for version in 0..=u8::MAX {
         let mut bytes = frame.encode();
         bytes[0] = version;
-        let is_supported = (VERSION_BYTE_MIN..=WIRE_VERSION).contains(&version);
+        let is_supported = (WIRE_VERSION_MIN..=WIRE_VERSION).contains(&version);
         let expected =
             if is_supported { Ok(frame.clone()) } else { Err(WireError::Version(version)) };
         assert_eq!(Frame::decode(&bytes), expected);
         let mut bytes = hello.encode();
         bytes[0] = version;
-        let hello = Hello { version, ..hello.clone() };
-        let expected = if version < 3 { Err(WireError::Version(version)) } else { Ok(hello) };
-        assert_eq!(Hello::decode(&bytes), expected);
+        assert_eq!(Hello::decode(&bytes), Ok(Hello { version, ..hello.clone() }));
     }
 }
 

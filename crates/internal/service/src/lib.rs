@@ -145,6 +145,6 @@ fn warn_beyond_loopback(http: SocketAddr, is_open: bool) {
     }
 }
 
-async fn status(State(replica): State<Replica>) -> Json<serde_json::Value> {
+async fn status(State(replica): State<Replica>) -> Json<replica::Status> {
     Json(replica.status())
 }

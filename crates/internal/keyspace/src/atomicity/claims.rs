@@ -116,8 +116,7 @@ impl<H: Host> Claim<'_, H> {
         };
         self.state = ClaimState::Decided(None);
         let proceeds = self.without_turn == WithoutTurn::Proceed;
-        tracing::debug!(proceeds,
-            "a command has missed the lease of its key");
+        tracing::debug!(proceeds, "a command has missed the lease of its key");
         match self.without_turn {
             WithoutTurn::Proceed => Ok(()),
             WithoutTurn::Fail => Err(error),

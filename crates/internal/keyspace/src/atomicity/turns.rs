@@ -64,8 +64,7 @@ impl<H: Host> Keyspace<H> {
         let turn = self.wait_for_turn(self.queue_of(key), until, || true).await;
         if turn.is_err() {
             let is_busy = self.has_missed_turn();
-            tracing::debug!(is_busy,
-                "a script or transaction has missed the lease of its key");
+            tracing::debug!(is_busy, "a script or transaction has missed the lease of its key");
         }
         turn
     }

@@ -92,7 +92,7 @@ fn the_only_member_keeps_its_incarnation_when_it_learns_its_address() {
 
 /// Tests rule version-overlap (W2).
 #[test]
-fn a_node_does_not_join_a_cluster_that_has_not_left_wire_version_6() {
+fn a_node_does_not_join_a_cluster_with_another_wire_version() {
     let mut running = cluster(1, &["b", "c"]);
     running.view.protocol = 6;
     let mut node = Node::new("a", Serve);
@@ -102,7 +102,7 @@ fn a_node_does_not_join_a_cluster_that_has_not_left_wire_version_6() {
     assert_eq!(node.proposed(ProposalKind::Join), None);
     assert_eq!(*node.snapshot(), running, "it founds no cluster of its own");
     let waits_for = node.machine.poll_progress(|| None).waits_for.unwrap();
-    assert!(waits_for.contains("`replica-node upgrade`"), "{waits_for}");
+    assert!(waits_for.contains("the cluster uses wire version 6"), "{waits_for}");
 
     running.view.protocol = 7;
     running.view.epoch += 1;

@@ -96,7 +96,7 @@ async fn a_snapshot_from_a_later_term_than_its_sender_does_not_reach_raft() {
     for (term, rejection) in [(9, Some(RequestRejection::Undecodable)), (10, None)] {
         let state = Box::new(MembershipState::new(SETTINGS.slots));
         let vote = Vote::new_committed(term, RaftId(9));
-        let request = RaftRequest::snapshot(vote, meta.clone(), state);
+        let request = RaftRequest::Snapshot { vote, meta: meta.clone(), membership_state: state };
         assert_eq!(rejection_of(&voter, header, request).await, rejection);
     }
 }
@@ -147,11 +147,11 @@ async fn a_voter_ignores_raft_requests_of_unknown_voters() {
     let before = voter.status().raft.unwrap().term;
     let later = Vote::new(before + 10, RaftId(9));
     let requests = || {
-        let snapshot = RaftRequest::snapshot(
-            Vote::new_committed(before + 10, RaftId(9)),
-            SnapshotMeta::default(),
-            Box::new(MembershipState::new(16)),
-        );
+        let snapshot = RaftRequest::Snapshot {
+            vote: Vote::new_committed(before + 10, RaftId(9)),
+            meta: SnapshotMeta::default(),
+            membership_state: Box::new(MembershipState::new(16)),
+        };
         [append(RaftId(9), vec![]), RaftRequest::Vote { vote: later, last_log_id: None }, snapshot]
     };
     for request in requests() {

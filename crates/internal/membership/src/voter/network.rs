@@ -170,7 +170,11 @@ impl RaftNetworkV2<TypeConfig> for VoterClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let request = RaftRequest::snapshot(vote, snapshot.meta, snapshot.snapshot);
+        let request = RaftRequest::Snapshot {
+            vote,
+            meta: snapshot.meta,
+            membership_state: snapshot.snapshot,
+        };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             response = self.send(&request, option.hard_ttl()) => match response {

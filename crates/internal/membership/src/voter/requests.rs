@@ -10,7 +10,7 @@ use protocol::{CommandError, MembershipCommand};
 use tokio::time::Instant;
 
 use crate::BoxFuture;
-use crate::raft_types::{CommandResult, RaftSnapshot, SnapshotMeta, Vote};
+use crate::raft_types::{CommandResult, RaftSnapshot, Vote};
 use crate::voter::Voter;
 use crate::voter::access::{self};
 use crate::voter::supervisor::VoterShared;
@@ -154,10 +154,7 @@ impl Voter {
                 let rpc = VoteRequest::new(vote, last_log_id);
                 muting.during(raft.vote(rpc)).await.map_or(stopped, RaftResponse::Vote)
             }
-            RaftRequest::Snapshot {
-                vote, last_log_id, last_membership, membership_state, ..
-            } => {
-                let meta = SnapshotMeta { last_log_id, last_membership };
+            RaftRequest::Snapshot { vote, meta, membership_state } => {
                 let snapshot = RaftSnapshot { meta, snapshot: membership_state };
                 let installed = muting.during(raft.install_full_snapshot(vote, snapshot)).await;
                 installed.map_or(stopped, |response| RaftResponse::Snapshot { vote: response.vote })
@@ -221,10 +218,10 @@ pub(crate) fn is_well_formed(from: RaftId, request: &RaftRequest) -> bool {
                         .all(|(entry, n)| first.checked_add(n) == Some(entry.log_id.index))
                 })
         }
-        RaftRequest::Snapshot { vote, last_log_id, membership_state, .. } => {
-            let last = last_log_id.map_or(0, |id| id.index);
+        RaftRequest::Snapshot { vote, meta, membership_state } => {
+            let last = meta.last_log_id.map_or(0, |id| id.index);
             is_own(vote)
-                && last_log_id.is_none_or(|id| id.leader_id <= *vote.leader_id())
+                && meta.last_log_id.is_none_or(|id| id.leader_id <= *vote.leader_id())
                 && (membership_state.view().is_fixed() || membership_state.view().epoch <= last)
         }
         RaftRequest::Vote { vote, .. } => is_own(vote),

@@ -286,7 +286,7 @@ fn operator_frames() -> Vec<(String, Frame)> {
     ]
 }
 
-/// One introduction per kind, with the versions of release 0.3.0.
+/// One introduction per kind.
 pub(crate) fn hellos() -> Vec<(String, Hello)> {
     let two = NonZeroU16::new(2).expect("two");
     [("all", Copies::All), ("two", Copies::Count(two))]

@@ -62,28 +62,18 @@ impl Purpose {
 
     pub(crate) fn alpn(self) -> &'static [u8] {
         match self {
-            Self::Lanes => b"replica-lanes/1",
+            Self::Lanes => b"replica-lanes/2",
             Self::Identify => b"replica-identify/1",
             Self::Operators => b"replica-operators/1",
         }
     }
 
-    /// All its names, the preferred one first.
-    fn names(self) -> Vec<Vec<u8>> {
-        let newer = (self == Self::Lanes).then_some(LANES_2);
-        newer.into_iter().chain([self.alpn()]).map(<[u8]>::to_vec).collect()
-    }
-
     /// The purpose of an established connection.
     pub(crate) fn of(connection: &Connection) -> Option<Self> {
         let agreed = protocol_of(connection)?;
-        Self::ALL.into_iter().find(|purpose| purpose.names().contains(&agreed))
+        Self::ALL.into_iter().find(|purpose| purpose.alpn() == agreed)
     }
 }
-
-/// The name that all nodes with a common wire version choose. `replica-lanes/1` is still offered, so
-/// that a node of the first release gets as far as the introduction, whose refusal names the remedy.
-const LANES_2: &[u8] = b"replica-lanes/2";
 
 fn protocol_of(connection: &Connection) -> Option<Vec<u8>> {
     connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
@@ -153,7 +143,7 @@ fn server(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
-    tls.alpn_protocols = Purpose::ALL.map(Purpose::names).concat();
+    tls.alpn_protocols = Purpose::ALL.map(|purpose| purpose.alpn().to_vec()).into();
     // A resumed session would not present its certificate again, and early data could be replayed.
     tls.session_storage = Arc::new(NoServerSessionStorage {});
     tls.send_tls13_tickets = 0;
@@ -181,7 +171,7 @@ fn client(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified.clone())));
-    tls.alpn_protocols = purpose.names();
+    tls.alpn_protocols = vec![purpose.alpn().to_vec()];
     tls.resumption = Resumption::disabled();
     tls.enable_early_data = false;
     let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));

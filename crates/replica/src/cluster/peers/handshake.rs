@@ -16,17 +16,11 @@ use crate::limits::SHARDS;
 impl PeerDirectory {
     /// Checks the handshake of a peer, and returns the incarnation that it announces.
     pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<Incarnation, Mismatch> {
-        let theirs = Hello::decode(hello).map_err(|error| {
-            let WireError::Version(version) = error else { return Mismatch::Wire(error) };
-            Mismatch::OlderRelease { version }
-        })?;
+        let theirs = Hello::decode(hello).map_err(Mismatch::Wire)?;
         let ours = &self.hello;
         let min = theirs.version_min;
         let max = theirs.version;
         // Rule version-overlap (W2).
-        if max < WIRE_VERSION_MIN {
-            return Err(Mismatch::OlderRelease { version: max });
-        }
         if theirs.common_version().is_none() {
             return Err(Mismatch::NoCommonVersion { min, max });
         }
@@ -63,12 +57,6 @@ impl PeerDirectory {
 pub(crate) enum Mismatch {
     #[error("its handshake cannot be decoded: {0}")]
     Wire(WireError),
-    #[error(
-        "it speaks wire version {version}, this node {}: first upgrade all nodes to release 0.3.0 \
-         and run `replica-node upgrade`, then start this release",
-        versions()
-    )]
-    OlderRelease { version: u8 },
     #[error(
         "it speaks wire version {}, this node {}: upgrade the older node, through releases that \
          share a wire version",
@@ -159,17 +147,11 @@ mod tests {
         };
         let ours = WIRE_VERSION;
         assert_eq!(accept(ours, ours + 1), Ok(Incarnation(8193)), "the next release");
-        assert_eq!(accept(4, 7), Ok(Incarnation(8193)), "release 0.3.0");
-        let refused = accept(ours + 1, ours + 2).unwrap_err().to_string();
-        let theirs = format!("it speaks wire version {} to {}, this node", ours + 1, ours + 2);
-        assert!(refused.starts_with(&theirs), "{refused}");
-        for (min, max) in [(2, 2), (4, 4), (4, 5), (4, 6)] {
+        assert_eq!(accept(ours - 1, ours), Ok(Incarnation(8193)), "the previous release");
+        for (min, max) in [(ours + 1, ours + 2), (ours - 2, ours - 1)] {
             let refused = accept(min, max).unwrap_err().to_string();
-            assert!(refused.starts_with(&format!("it speaks wire version {max}, ")), "{refused}");
-            assert!(
-                refused.contains("to release 0.3.0 and run `replica-node upgrade`"),
-                "{refused}"
-            );
+            let theirs = format!("it speaks wire version {min} to {max}, this node");
+            assert!(refused.starts_with(&theirs), "{refused}");
         }
     }
 

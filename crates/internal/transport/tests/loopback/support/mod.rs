@@ -26,7 +26,7 @@ use transport::{
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The application protocol of links.
-pub const LANES: &[u8] = b"replica-lanes/1";
+pub const LANES: &[u8] = b"replica-lanes/2";
 
 /// Lets the system choose the port.
 pub const LOOPBACK: &str = "127.0.0.1:0";
