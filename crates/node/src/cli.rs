@@ -51,9 +51,6 @@ pub(crate) enum Command {
     Mode(ModeArgs),
     /// Make a node hand over its data, leave the cluster and exit
     Drain(DrainArgs),
-    /// Switch to the latest wire version that all members speak. Releases without it can then no
-    /// longer join
-    Upgrade(OperateArgs),
     /// After a stop of all nodes, restore the sessions although the log of a node is lost
     Restore(RestoreArgs),
     /// Take over the keys of the Redis in resp.move_from, and stop using it. Run it beside one node

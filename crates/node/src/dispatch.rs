@@ -19,7 +19,6 @@ pub(crate) fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Sessions(args) => operate::sessions(&args.operate, &args.command),
         Command::Mode(args) => operate::set_mode(&args),
         Command::Drain(args) => operate::drain(&args),
-        Command::Upgrade(args) => operate::upgrade(&args),
         Command::Restore(args) => operate::restore(&args),
         Command::MoveIn(args) => run::move_in(&args),
         Command::MoveBack(args) => run::move_back(&args),

@@ -1,4 +1,4 @@
-//! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `upgrade`, `restore`. They
+//! Operator commands: `status`, `sessions`, `members`, `mode`, `drain`, `restore`. They
 //! connect to the QUIC port of a node with the secret of the cluster, or a certificate from `cert
 //! operator`. A node that runs alone has neither, and takes them on its Redis port.
 
@@ -194,34 +194,6 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
     })
 }
 
-/// `upgrade`
-pub(crate) fn upgrade(args: &OperateArgs) -> Result<ExitCode> {
-    run(connect_to_voter(args), async |operator| {
-        let done = ask(operator, &Request::Upgrade).await?;
-        print_line(&if args.json { done.to_string() } else { upgrade_text(&done) });
-        let is_held_back =
-            done["protocol"] == done["was"] && !comma_list(&done["behind"]).is_empty();
-        Ok(if is_held_back { ExitCode::FAILURE } else { ExitCode::SUCCESS })
-    })
-}
-
-fn upgrade_text(done: &Value) -> String {
-    let (protocol, behind) = (text(&done["protocol"]), comma_list(&done["behind"]));
-    let summary = if done["protocol"] == done["was"] {
-        format!("all members already use wire version {protocol}")
-    } else {
-        format!(
-            "all members now use wire version {protocol}; releases without it can no longer join"
-        )
-    };
-    match behind.as_str() {
-        "" => summary,
-        behind => {
-            format!("{summary}; {behind} cannot use a newer one: upgrade it, then try again")
-        }
-    }
-}
-
 fn comma_list(list: &Value) -> String {
     items(list).iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")
 }
@@ -245,7 +217,7 @@ fn status_text(status: &Value) -> String {
         ),
         format!("view      {}.{}{transition}", text(&status["generation"]), text(&status["epoch"])),
         format!("mode      {}", replication(status)),
-        format!("wire      {}{}", text(&status["protocol"]), upgrade_hint(status)),
+        format!("wire      {}", text(&status["protocol"])),
         format!("voters    {} (leader {})", comma_list(&status["voters"]), text(&status["leader"])),
         format!(
             "holds     {} sessions, {} tombstones, {} bytes",
@@ -289,15 +261,6 @@ fn replication(status: &Value) -> String {
         return mode;
     }
     format!("{mode} (there are only enough nodes for {possible})")
-}
-
-/// A hint if a later wire version is possible.
-fn upgrade_hint(status: &Value) -> String {
-    let possible = &status["protocol_possible"];
-    if *possible == status["protocol"] || status["members"] == serde_json::json!([]) {
-        return String::new();
-    }
-    format!(" ({} is possible: replica-node upgrade)", text(possible))
 }
 
 fn members_table(status: &Value) -> String {

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use membership_machine::ProposeError;
-use protocol::{CommandError, Copies, EndOrigin, Member, MembershipCommand};
+use protocol::{CommandError, Copies, EndOrigin, MembershipCommand};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -60,9 +60,6 @@ pub enum Request {
         /// A key of [`Status::lost_nodes`](crate::Status::lost_nodes).
         address: String,
     },
-    /// Switch the cluster to the latest wire version that all members support. Releases
-    /// without it can then no longer join.
-    Upgrade,
     /// Recover after the majority of the voters is lost permanently: this node founds a new Raft
     /// group with the members that it reaches.
     Recover,
@@ -104,19 +101,9 @@ impl Request {
 /// # Errors
 /// The error message of the node, or that its answer cannot be decoded.
 pub fn read_answer(bytes: &[u8]) -> Answer {
-    match serde_json::from_slice::<Answer>(bytes) {
-        Ok(Err(why)) if why.starts_with(UNKNOWN_REQUEST) => Err(
-            "this node runs an older release, which does not know this command; upgrade it, or \
-             choose another node with --node"
-                .to_owned(),
-        ),
-        Ok(answer) => answer,
-        Err(error) => Err(format!("the node runs another release: {error}")),
-    }
+    serde_json::from_slice(bytes)
+        .map_err(|error| format!("the node runs another release: {error}"))?
 }
-
-/// How every release begins its answer to a request that it cannot decode.
-const UNKNOWN_REQUEST: &str = "this node runs another release";
 
 impl Replica {
     async fn execute(&self, request: Request) -> Answer {
@@ -156,16 +143,6 @@ impl Replica {
             }
             Request::Forget { address } => {
                 Ok(json!({ "forgotten": self.membership()?.forget(address).await? }))
-            }
-            Request::Upgrade => {
-                let view = self.shared.driver.peers.cluster().view.clone();
-                let version = view.possible_protocol();
-                self.decide(MembershipCommand::SetProtocol { version }).await?;
-                let latest = view.members.iter().map(|member| member.version).max();
-                let is_behind = |member: &&Member| Some(member.version) < latest;
-                let behind = view.members.iter().filter(is_behind);
-                let behind: Vec<String> = behind.map(|member| member.name.to_string()).collect();
-                Ok(json!({ "protocol": version, "was": view.protocol, "behind": behind }))
             }
             Request::Recover => Ok(json!({ "members": self.membership()?.recover().await? })),
             Request::Restore => Ok(json!(self.restore_without_missing_logs().await?)),
@@ -252,7 +229,6 @@ mod tests {
             Request::Resize { copies: two },
             Request::Resize { copies: Copies::All },
             Request::Drain,
-            Request::Upgrade,
             remove,
             Request::Recover,
             Request::Restore,
@@ -265,11 +241,5 @@ mod tests {
         assert!(read_answer(b"x").is_err_and(|error| error.contains("another release")));
         assert_eq!(read_answer(b"{\"Err\":\"no\"}"), Err("no".to_owned()));
         assert_eq!(read_answer(b"{\"Ok\":7}"), Ok(json!(7)));
-    }
-
-    #[test]
-    fn the_refusal_of_a_released_node_becomes_a_remedy() {
-        let released = br#"{"Err":"this node runs another release: unknown variant `sessions`"}"#;
-        assert!(read_answer(released).unwrap_err().contains("upgrade it, or choose another node"));
     }
 }

@@ -34,7 +34,7 @@ impl OperatorConnection {
     pub fn request(&mut self, request: &[u8]) -> Result<Vec<u8>, String> {
         redis::cmd(COMMAND).arg(request).query(&mut self.0).map_err(|error| match error.code() {
             Some("NOAUTH") => "it needs the password of resp.password_file".to_owned(),
-            Some(_) => "it is a Redis, a member of a cluster, or an earlier release".to_owned(),
+            Some(_) => "it is a Redis, or a member of a cluster".to_owned(),
             None => error.to_string(),
         })
     }

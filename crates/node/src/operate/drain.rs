@@ -52,9 +52,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Result<ExitCode> {
 
 fn check(status: &Value, is_json: bool) -> Result<ExitCode> {
     let node = text(&status["name"]);
-    let Some(risks) = status["stop_risks"].as_array() else {
-        return Err(format!("{node} runs an older release, which cannot tell; upgrade it").into());
-    };
+    let risks = items(&status["stop_risks"]);
     if is_json {
         print_line(&status["stop_risks"].to_string());
     } else if risks.is_empty() {
@@ -113,11 +111,7 @@ fn is_silence(error: &OperatorError) -> bool {
 
 /// Why a stop loses data. A drain waits for a cluster that is only unsettled.
 fn loss(status: &Value) -> Option<String> {
-    let Some(risks) = status["stop_risks"].as_array() else {
-        return Some(
-            "it runs an older release, which cannot tell whether a stop is safe".to_owned(),
-        );
-    };
+    let risks = items(&status["stop_risks"]);
     let risk = risks.iter().find(|risk| risk["kind"] != RiskKind::Unsettled.label())?;
     Some(text(&risk["message"]))
 }

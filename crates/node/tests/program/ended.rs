@@ -119,15 +119,14 @@ fn an_end_outlasts_its_node_and_the_answer_says_what_is_missing() {
 }
 
 #[test]
-fn a_node_of_an_earlier_release_makes_the_answer_incomplete() {
-    let released = br#"{"Err":"this node runs another release: unknown variant `ended-of-user`"}"#;
+fn a_node_that_refuses_makes_the_answer_incomplete() {
     let answers = [
         ("n1".to_owned(), Ok(json!({ "since": 0, "ends": [], "gaps": [] }))),
-        ("n2".to_owned(), read_answer(released)),
+        ("n2".to_owned(), read_answer(br#"{"Err":"it has stopped"}"#)),
     ];
     let merged = merge_ends(answers.into());
     assert_eq!(merged["is_complete"], false);
-    assert!(each(&merged["unanswered"], "error")[0].contains("older release"), "{merged}");
+    assert!(each(&merged["unanswered"], "error")[0].contains("it has stopped"), "{merged}");
 }
 
 /// An application with one node, whose clock a test can move.

@@ -87,7 +87,6 @@ fn each_change_leaves_one_json_line_and_no_question_does() {
         "sessions end --user ada",
         "mode primary-backup",
         "members remove n9",
-        "upgrade",
         "members recover --yes",
         "drain --accept-loss",
     ] {
@@ -105,7 +104,6 @@ fn each_change_leaves_one_json_line_and_no_question_does() {
         ["end-user", 2, "ok"],
         ["mode", 1, "ok"],
         ["remove-member", 1, "failed"],
-        ["upgrade", 1, "ok"],
         ["recover", 1, "ok"],
         ["drain", 1, "ok"],
     ]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use humantime_serde::re::humantime::format_duration;
-use protocol::{Copies, NodeProfile};
+use protocol::Copies;
 use sha2::{Digest as _, Sha256};
 
 use super::{AtMax, Config, Program, WithoutAllLogs, WithoutMajority};
@@ -13,7 +13,6 @@ use super::{AtMax, Config, Program, WithoutAllLogs, WithoutMajority};
 pub(crate) const VOTERS: &str = "cluster.voters";
 pub(crate) const RETURN_WITHIN: &str = "cluster.return_within";
 
-/// Releases that cannot read the side in a version token do not announce this key.
 pub(crate) const WITHDRAW_WHEN_SPLIT: &str = "cluster.withdraw_when_split";
 
 /// A longer value is replaced by its hash, so that all values fit into a profile.
@@ -99,14 +98,6 @@ pub(crate) fn remove_visitor_settings(settings: &mut BTreeMap<String, String>) {
     settings.retain(|key, _| !VISITOR_KEYS.iter().any(|prefix| key.starts_with(prefix)));
 }
 
-/// True for a node of release 0.3.0 with a Redis port. That release reports the settings for
-/// visitors although such a node has none.
-pub(crate) fn is_released_sidecar(profile: &NodeProfile) -> bool {
-    // A build may append `+metadata` to its version.
-    profile.release.split('+').next() == Some("0.3.0")
-        && profile.settings.contains_key("resp.final")
-}
-
 fn duration(duration: Duration) -> String {
     format_duration(duration).to_string()
 }
@@ -128,6 +119,8 @@ fn printable(value: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use protocol::NodeProfile;
+
     use super::*;
 
     #[test]
@@ -145,18 +138,5 @@ mod tests {
             assert!(Config::keys().contains(key) && value.len() <= VALUE_BYTES_MAX, "{key}");
         }
         assert!(settings.len() * 2 * VALUE_BYTES_MAX < NodeProfile::BYTES_MAX);
-    }
-
-    #[test]
-    fn a_sidecar_of_release_0_3_0_is_known_by_its_profile() {
-        let profile = |release: &str, more: &str| {
-            let text = format!("cluster = {{ name = 'shop', seeds = [] }}\n{more}");
-            let settings = Config::from_toml(&text, "").unwrap().shared_settings();
-            NodeProfile { release: release.to_owned(), settings, ..NodeProfile::default() }
-        };
-        let port = "resp.listen = '127.0.0.1:6379'";
-        assert!(is_released_sidecar(&profile("0.3.0", port)));
-        assert!(!is_released_sidecar(&profile("0.3.0", "")));
-        assert!(!is_released_sidecar(&profile("0.3.1", port)));
     }
 }

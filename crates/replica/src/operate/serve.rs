@@ -11,10 +11,14 @@ use transport::Operators;
 
 use super::audit::{Change, PagedChanges};
 use super::everybody::PortKeys;
-use super::{Answer, KeyRequest, Request, SessionRequest, UNKNOWN_REQUEST};
+use super::{Answer, KeyRequest, Request, SessionRequest};
 use crate::cluster::driver::END_ORIGIN;
 use crate::config::describe_copies;
 use crate::replica::{Replica, Shared};
+
+/// The answer to a request that cannot be decoded.
+const UNKNOWN_REQUEST: &str =
+    "this node does not know the command; use the `replica-node` of the node's release";
 
 /// How long one request waits for the sign-out of everybody: well within its deadline.
 const OUTCOME_WAIT: Duration = Duration::from_secs(10);
@@ -47,7 +51,7 @@ pub(crate) async fn serve(shared: Weak<Shared>, mut operators: Operators) {
                     answer(Replica::of(shared), asked, &request.operator, &from, &long_changes)
                         .await
                 }
-                Err(error) => Err(format!("{UNKNOWN_REQUEST}: {error}")),
+                Err(error) => Err(format!("{UNKNOWN_REQUEST} ({error})")),
             };
             let bytes = serde_json::to_vec(&answer).unwrap_or_default();
             request.answer(bytes.into());
@@ -82,11 +86,6 @@ impl PortOperators {
                 | Request::EndEverybody { .. }
                 | Request::AwaitEverybody),
             ) => answer(self.replica.clone(), asked, "redis-port", from, &self.long_changes).await,
-            Ok(Request::Upgrade) => {
-                // The only member always uses its newest wire version.
-                let version = self.replica.status().protocol;
-                Ok(json!({ "protocol": version, "was": version, "behind": [] }))
-            }
             Ok(
                 Request::Resize { .. }
                 | Request::Drain
@@ -161,7 +160,6 @@ fn describe_change(request: &Request) -> Option<(&'static str, Option<String>)> 
             ("remove-member", Some(format!("{name}{flag}")))
         }
         Request::Forget { address } => ("forget-node", Some(address.clone())),
-        Request::Upgrade => ("upgrade", None),
         Request::Recover => ("recover", None),
         Request::Restore => ("restore", None),
         Request::EndEverybody { keys: PortKeys::Delete } => ("end-everybody", None),

@@ -66,8 +66,6 @@ pub struct Status {
     pub pending_replication: Option<String>,
     /// Wire version that all members use.
     pub protocol: u8,
-    /// Latest wire version that all members support. `replica-node upgrade` switches to it.
-    pub protocol_possible: u8,
     /// The Raft group; `None` if the configuration fixes the members.
     pub group: Option<String>,
     /// The Raft voters.
@@ -132,7 +130,7 @@ pub struct MemberStatus {
     pub version: u8,
     /// True if it writes a log of its sessions; `None` if it has not said.
     pub has_log: Option<bool>,
-    /// Its release; `None` if it is not connected, or older than 0.3.0.
+    /// Its release; `None` if it is not connected.
     pub release: Option<String>,
     /// Memory of its sessions and tombstones, in bytes, within 3 % or 64 KiB; `None` as for `release`.
     pub bytes: Option<u64>,
@@ -240,7 +238,6 @@ impl Replica {
             backups: backups.map(|backups| backups.wanted),
             backups_possible: backups.map(|backups| backups.possible),
             protocol: view.protocol,
-            protocol_possible: view.possible_protocol(),
             group: progress.group,
             voters: progress.voters.iter().map(ToString::to_string).collect(),
             leader: progress.leader.map(|leader| leader.to_string()),

@@ -213,12 +213,6 @@ impl View {
         fixed || (self.generation, self.epoch) > (other.generation, other.epoch)
     }
 
-    /// The latest wire version that every member supports.
-    #[must_use]
-    pub fn possible_protocol(&self) -> u8 {
-        self.members.iter().map(|member| member.version).min().unwrap_or(self.protocol)
-    }
-
     /// Members that own nothing in the oldest layout, because they have just joined. Some may have
     /// returned with data that no other member has (rule V13).
     pub(crate) fn newcomers(&self) -> Vec<Incarnation> {

@@ -201,10 +201,6 @@ impl OtherClients {
             self.forwarded += u64::from(command != "EVAL");
             return Ok(());
         }
-        // A node of an earlier release sends it before its first script.
-        if command.eq_ignore_ascii_case("multi") {
-            return Ok(());
-        }
         if command == "EVAL" && line.contains(&format!("\" \"1\" \"{PREFIX}")) {
             self.nodes.insert(address.to_owned());
             return Ok(());

@@ -136,14 +136,9 @@ impl Move {
             ("ignore-clients", self.ignores_clients.to_string()),
             ("accept-loss", self.accepts_loss.to_string()),
             ("delete-stale", self.deletes_stale.to_string()),
+            ("dry-run", self.is_dry_run.to_string()),
+            ("watch", self.watch.as_secs().to_string()),
         ];
-        // A node of an earlier release refuses these two.
-        if self.is_dry_run {
-            pairs.push(("dry-run", true.to_string()));
-        }
-        if self.watch != WATCH_DEFAULT {
-            pairs.push(("watch", self.watch.as_secs().to_string()));
-        }
         pairs.extend(self.patterns.iter().map(|it| ("match", it.clone())));
         pairs.extend(self.databases.iter().map(|it| ("database", it.to_string())));
         pairs.extend(self.ignored_nodes.iter().map(|it| ("ignore-node", it.clone())));

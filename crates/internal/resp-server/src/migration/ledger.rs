@@ -10,8 +10,8 @@
 //! "-stamped" !FINGERPRINT DIGEST EXPIRY     the key has stayed behind, and had this stamp
 //! ```
 //!
-//! Release 0.3.0 writes only the first form, and takes every word for the fingerprint of a key that
-//! has moved. That is why the last form inverts the bits of its fingerprint.
+//! Only ledgers of release 0.3.0 have the first form. The last form inverts the bits of its
+//! fingerprint.
 
 use std::collections::{BTreeMap, BTreeSet};
 

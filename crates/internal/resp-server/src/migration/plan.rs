@@ -215,8 +215,7 @@ impl Plan {
                  or add --accept-loss if the other keys hold no sessions"
             } else {
                 "keys would stay behind, and a node cannot tell which keys its clients use, because \
-                 it has an earlier release or sees too many prefixes; add --accept-loss if these \
-                 keys hold no sessions"
+                 it sees too many prefixes; add --accept-loss if these keys hold no sessions"
             });
         }
         if !keys.too_large.is_empty() {

@@ -42,8 +42,6 @@ pub(super) struct ScriptReport {
     failing: BTreeMap<String, BTreeSet<String>>,
     ignored: Vec<String>,
     has_scripts: bool,
-    /// A node of an earlier release sends no report.
-    is_incomplete: bool,
 }
 
 impl Rehearsal {
@@ -147,10 +145,7 @@ impl ScriptReport {
         let mut all = Self::default();
         for report in reports {
             let mut lines = report.lines();
-            match lines.next() {
-                Some(count) => all.has_scripts |= count != "0",
-                None => all.is_incomplete = true,
-            }
+            all.has_scripts |= lines.next().is_some_and(|count| count != "0");
             for line in lines {
                 let Some((digest, needs)) = line.split_once(',') else { continue };
                 let shown: String = digest.chars().take(SHOWN_DIGEST_LENGTH).collect();
@@ -183,9 +178,6 @@ impl ScriptReport {
         }
         if !self.ignored.is_empty() {
             lines.push(format!("ignored scripts: {}", self.ignored.join(", ").escape_debug()));
-        }
-        if self.is_incomplete {
-            lines.push("not checked: the scripts of nodes that run an earlier release".to_owned());
         }
         lines
     }
@@ -225,9 +217,8 @@ mod tests {
     }
 
     #[test]
-    fn the_scripts_of_a_node_without_a_report_count_as_not_checked() {
-        let reports = [Rehearsal::default().to_report(), String::new()];
-        assert!(ScriptReport::from_reports(&reports[..1], &[]).lines().is_empty());
-        assert!(ScriptReport::from_reports(&reports, &[]).lines()[0].starts_with("not checked"));
+    fn a_node_without_scripts_adds_no_line_to_the_plan() {
+        let reports = [Rehearsal::default().to_report()];
+        assert!(ScriptReport::from_reports(&reports, &[]).lines().is_empty());
     }
 }

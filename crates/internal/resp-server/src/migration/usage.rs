@@ -11,7 +11,7 @@ const USED_GROUPS_MAX: usize = 256;
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     groups: BTreeSet<Group>,
-    /// There are too many groups, or a node of an earlier release has not recorded them.
+    /// There are too many groups, or a report is missing.
     is_incomplete: bool,
 }
 

@@ -26,7 +26,7 @@ pub(super) enum Verdict {
 pub(super) enum History {
     /// The key as a move has last read or written it in the Redis.
     Stamped(Stamp),
-    /// The key has moved in without a stamp, as in release 0.3.0.
+    /// The key has moved in without a stamp: its ledger has the first form.
     Moved,
     NeverMoved,
     NoLedger,

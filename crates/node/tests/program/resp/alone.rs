@@ -31,7 +31,6 @@ fn an_operator_sees_the_status_and_ends_keys_but_cannot_stop_the_node() {
     let status = succeed(&node, "status");
     assert!(status.starts_with("local of cluster local: ok"), "{status}");
     assert!(status.contains("refused   a command that it does not have (lpush)"), "{status}");
-    assert!(succeed(&node, "upgrade").contains("already use wire version"));
     assert!(succeed(&node, "sessions count").contains("sessions        2"));
     assert_eq!(succeed(&node, "sessions list --keys").lines().count(), 3);
 

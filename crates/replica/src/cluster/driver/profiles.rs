@@ -12,7 +12,7 @@ use transport::NodeName;
 
 use super::Driver;
 use crate::cluster::peers::{ClusterState, member_name};
-use crate::config::shared::{is_released_sidecar, remove_visitor_settings};
+use crate::config::shared::remove_visitor_settings;
 use crate::config::{Config, Program};
 
 /// The time between two calls of [`Driver::publish_profile`].
@@ -130,10 +130,7 @@ impl Driver {
         let _ = sender.subscribe().wait_for(|is_closed| *is_closed).await;
     }
 
-    pub(super) fn handle_profile(&self, peer: &NodeName, mut profile: NodeProfile) {
-        if is_released_sidecar(&profile) {
-            remove_visitor_settings(&mut profile.settings);
-        }
+    pub(super) fn handle_profile(&self, peer: &NodeName, profile: NodeProfile) {
         if profile.knows_application {
             let address = self.endpoint.address_of(peer);
             self.profiles.lock().note_application(peer, address.as_deref());

@@ -399,14 +399,14 @@ fn the_wire_version_is_raised_once_all_members_support_it() {
     log.ok(join_with_version("a", 4));
     log.ok(join_with_version("b", 3));
     log.ok(join_with_version("c", 5));
-    assert_eq!((log.view().protocol, log.view().possible_protocol()), (3, 3));
+    assert_eq!(log.view().protocol, 3);
     let raise = |version| MembershipCommand::SetProtocol { version };
     log.refuses(raise(4), CommandError::VersionUnsupported(vec!["b".into()]));
     log.refuses(raise(5), CommandError::VersionUnsupported(vec!["a".into(), "b".into()]));
     log.refuses(raise(3), CommandError::NoChange);
     log.ok(join_with_version("b", 4));
     log.ok(raise(4));
-    assert_eq!((log.view().protocol, log.view().possible_protocol()), (4, 4));
+    assert_eq!(log.view().protocol, 4);
     log.refuses(raise(3), CommandError::Stale);
     log.refuses(join_with_version("d", 3), CommandError::VersionTooOld(4));
     log.refuses(join_with_version("b", 3), CommandError::VersionTooOld(4));
