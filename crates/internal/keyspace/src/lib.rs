@@ -49,7 +49,6 @@ use tokio::time::Instant;
 pub use self::atomicity::batches::{Batch, Turns};
 pub use self::atomicity::turns::Turn;
 pub use self::commands::inspection::{KeyCount, RecordSummary};
-pub use self::commands::locks::SharedLock;
 pub use self::commands::sorted_sets::{ScoreCounts, ScoreIf};
 pub use self::error::{KeyspaceError, KeyspaceStartError, Result};
 pub use self::host::sessions::RecordId;

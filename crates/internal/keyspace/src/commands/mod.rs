@@ -11,7 +11,7 @@ mod additions;
 mod hashes;
 pub(crate) mod inspection;
 mod keys;
-pub(crate) mod locks;
+mod locks;
 mod members;
 mod migration;
 mod sets;

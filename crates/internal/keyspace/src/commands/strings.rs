@@ -202,16 +202,6 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
-    /// Deletes a key if it holds this string.
-    pub async fn delete_if_equal(&self, key: Key<'_>, value: &[u8]) -> Result<bool> {
-        let entry = self.entry_to_change(key).await?;
-        let is_equal = entry.string()? == Some(value);
-        if is_equal {
-            self.remove(key, &entry).await?;
-        }
-        Ok(is_equal)
-    }
-
     /// Appends to a string and returns its new length.
     pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
         let mut claim = self.claim(key, WithoutTurn::Fail);

@@ -1,7 +1,6 @@
 //! The scripts that do not run in Lua, by their SHA-1. None of them needs a turn.
 //!
-//! Two of them take a lock. As one `SET NX`, they exclude a node of release 0.3.0, which does the
-//! same and takes no turn, and a crash cannot leave a lock without its expiry.
+//! Two of them take a lock. Each is one `SET NX`, so a crash cannot leave a lock without its expiry.
 
 use keyspace::{Condition, Expiry, Key, KeyspaceError, Result};
 use replica::keyspace::Keyspace;

@@ -11,7 +11,6 @@
 //! patterns     bounds the time of Lua's pattern matching
 //! needs        what a script needs and the port lacks, by its source; for a move in
 //! known        three scripts that are better off without Lua
-//! symfony      the locks that release 0.2.0 has stored in a form of its own
 //! ```
 
 mod commands;
@@ -21,7 +20,6 @@ mod known;
 mod needs;
 mod patterns;
 mod source;
-mod symfony;
 mod texts;
 mod values;
 mod workers;
@@ -105,11 +103,6 @@ pub(crate) fn run<'a>(
         let until = Instant::now() + shared.replica.config().resp().wait_max;
         let named: Vec<Key<'_>> = script.keys.iter().map(|name| Key { database, name }).collect();
         let turns = keys.take_turns(&named).await?;
-        if let Some(first) = named.first()
-            && let Some(reply) = symfony::run_in_old_form(shared, *first, &script).await?
-        {
-            return Ok(reply);
-        }
         interpret(shared, keys, database, script, turns, until).await
     }
     .boxed()

@@ -9,13 +9,13 @@ mod differential;
 #[cfg(target_os = "linux")]
 mod fairness;
 mod json;
+mod known_scripts;
 mod lifecycle;
 mod limiters;
 mod limits;
 mod memory;
 mod monitors;
 mod moving;
-mod old_locks;
 mod operators;
 #[cfg(target_os = "linux")]
 mod pauses;
