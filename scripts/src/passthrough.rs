@@ -1,7 +1,7 @@
 //! Commands that only start another program of the workspace with the given arguments, and return
 //! its status. Those programs have their own help.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Result, bail, ensure};
@@ -107,9 +107,6 @@ const TABLE: [Passthrough; 17] = [
     ),
 ];
 
-/// Other names of commands, which the help leaves out.
-const ALIASES: [(&str, &str); 2] = [("sim", "protocol-sim"), ("simulate", "cluster-sim")];
-
 /// The part of the help that clap does not generate.
 pub(crate) fn help() -> String {
     let lines = TABLE.iter().map(|(name, about, _)| format!("  {name:<14}{about}"));
@@ -121,7 +118,7 @@ pub(crate) fn run(workspace: &Workspace, words: &[OsString]) -> Result<ExitCode>
     let Some((name, arguments)) = words.split_first() else {
         bail!("no command given");
     };
-    let Some((name, _, program)) = find(name) else {
+    let Some((name, _, program)) = TABLE.iter().find(|(known, ..)| name == *known) else {
         bail!("no command `{}`; `cargo x --help` lists them", name.to_string_lossy());
     };
     let mut command = match program {
@@ -151,15 +148,6 @@ pub(crate) fn build_simulator(workspace: &Workspace, name: &str) -> Result<Strin
     built(&format!("simulate/{name}"))
 }
 
-fn find(mut name: &OsStr) -> Option<&'static Passthrough> {
-    for (alias, command) in ALIASES {
-        if name == alias {
-            name = OsStr::new(command);
-        }
-    }
-    TABLE.iter().find(|(known, ..)| name == *known)
-}
-
 fn build(cargo: &mut Command) -> Result<()> {
     ensure!(status(cargo)?.success(), "`cargo build` has failed");
     Ok(())
@@ -168,17 +156,4 @@ fn build(cargo: &mut Command) -> Result<()> {
 /// The full path of a file in the target folder.
 fn built(file: &str) -> Result<String> {
     Ok(target_folder()?.join(file).display().to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_alias_starts_its_command_and_stays_out_of_the_help() {
-        for (alias, command) in ALIASES {
-            assert_eq!(find(OsStr::new(alias)).unwrap().0, command);
-            assert!(!help().contains(&format!("  {alias} ")));
-        }
-    }
 }
