@@ -37,7 +37,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The earlier releases come from the history.
+          # The latest release comes from the history.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v3
         with:

@@ -66,7 +66,7 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "compat",
-        "Checks against the releases: [programs] [interfaces] [files] [clusters] [--earlier]",
+        "Checks against the latest release: [programs] [interfaces] [files] [recorded] [clusters]",
         Program::Processes,
     ),
     (

@@ -1,5 +1,5 @@
 /* Preloaded into the nodes of a scenario (LD_PRELOAD) to inject faults of the operating system:
- * slow syncs and a DNS name. system_faults.rs writes `struct faults` while the node
+ * slow syncs, a wrong clock and a DNS name. system_faults.rs writes `struct faults` while the node
  * runs. Uses system calls directly, because it runs before the node's own allocator. */
 
 #define _GNU_SOURCE
@@ -19,12 +19,15 @@
 
 struct faults {
 	int64_t sync_delay_ms;
+	int64_t wall_clock_shift_s;
 };
 
 static volatile struct faults *faults;
+static __typeof__(clock_gettime) *next_clock_gettime;
 
 __attribute__((constructor)) static void map_faults(void)
 {
+	next_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
 	const char *path = getenv("SYSTEM_FAULTS");
 	int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
 	if (file < 0)
@@ -56,6 +59,15 @@ int fsync(int file)
 int fdatasync(int file)
 {
 	return delayed_sync(SYS_fdatasync, file);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time)
+{
+	int result = next_clock_gettime ? next_clock_gettime(clock, time) :
+					  (int)syscall(SYS_clock_gettime, clock, time);
+	if (!result && clock == CLOCK_REALTIME && faults)
+		time->tv_sec += faults->wall_clock_shift_s;
+	return result;
 }
 
 /* Resolves "nodes.test" to the addresses in the file that SYSTEM_FAULTS_DNS names. */

@@ -1,12 +1,12 @@
-//! Faults of the operating system for single nodes: slow disks and DNS. A small C
-//! library (`system_faults.c`), preloaded into the node, replaces functions of the C library. It
+//! Faults of the operating system for single nodes: slow disks, wrong clocks and DNS. A small
+//! C library (`system_faults.c`), preloaded into the node, replaces functions of the C library. It
 //! needs Linux and a C compiler, but no privileges.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 
@@ -16,7 +16,7 @@ use crate::process;
 const SOURCE: &str = include_str!("system_faults.c");
 
 /// The size of `struct faults`.
-const BYTES: u64 = 8;
+const BYTES: u64 = 16;
 
 /// The faults of one node. They can change while it runs.
 #[derive(Debug)]
@@ -47,6 +47,14 @@ impl SystemFaults {
     pub(crate) fn set_sync_delay(&self, delay: Duration) -> Result<()> {
         let delay_ms = i64::try_from(delay.as_millis())?;
         Ok(self.0.write_all_at(&delay_ms.to_ne_bytes(), 0)?)
+    }
+
+    /// Shifts the wall clock by whole seconds, so that it shows `shown` at the real time `real`.
+    pub(crate) fn shift_wall_clock(&self, real: SystemTime, shown: SystemTime) -> Result<()> {
+        let seconds = |time: SystemTime| -> Result<i64> {
+            Ok(time.duration_since(UNIX_EPOCH)?.as_secs().try_into()?)
+        };
+        Ok(self.0.write_all_at(&(seconds(shown)? - seconds(real)?).to_ne_bytes(), 8)?)
     }
 }
 

@@ -84,7 +84,6 @@ pub(super) const JOBS: &[Job] = &[
         ("gate", "grep -qxF \"$(rustc -V), $(rustc --print host-tuple)\" cluster-tests/bench/record.txt \
             || { echo 'skipped gate: cluster-tests/bench/record.txt names another compiler'; exit 77; }; \
             cargo x bench gate"),
-        ("compat-earlier", "cargo x compat --earlier"),
         ("package-long", "bash scripts/packaging/crates.sh"),
         ("floors", "bash scripts/floors.sh"),
         ("newest", "bash scripts/newest.sh"),

@@ -131,7 +131,7 @@ pub(super) fn behind_sticky_routing(cluster: &Cluster) -> Result<()> {
     check_losses(&report, 0, if cluster.mode == Mode::AllToAll { 1 } else { 35 })
 }
 
-/// One node has the rule turned off. To its peers, it looks like a node of an earlier release.
+/// One node has the rule turned off.
 pub(super) fn turned_off(cluster: &Cluster) -> Result<()> {
     let settings = vec![("cluster.withdraw_when_split", "false".to_owned())];
     cluster.host(in_turn(cluster, &[0, 1]), |host| host.settings = settings);

@@ -1,4 +1,4 @@
-//! Checks the current source against the releases.
+//! Checks the current source against the latest release.
 //!
 //! `cargo x compat clusters`
 
@@ -7,63 +7,64 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use processes::compat::{
-    Release, check_files, check_interfaces, check_programs, check_recorded_files,
+    Release, check_files, check_interfaces, check_programs, check_recorded, record,
 };
 use processes::node_program::NodeProgram;
 use processes::scenario::{
     Options, Scenario, ScenarioRun, Settings, StatusLine, print_table, upgrade_from,
 };
 
-/// Takes the releases from git history, and checks that what worked with them still works.
+/// Takes the latest release from git history, and checks that what worked with it still works.
 #[derive(Parser)]
 pub(super) struct Arguments {
     /// Check only these parts
     parts: Vec<Part>,
-    /// Build and run the earlier releases instead of the latest one
-    #[arg(long)]
-    earlier: bool,
+    /// Check nothing, but add the folders of the latest release to the recorded ones
+    #[arg(long, conflicts_with = "parts")]
+    record: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// The released examples and tests compile
+    /// The released examples, and the code of the released README and guides, compile
     Programs,
     /// Configuration keys, subcommands, flags, routes, metrics and JSON fields are still there
     Interfaces,
     /// Folders that the release wrote start unchanged
     Files,
+    /// So do the recorded folders of earlier releases
+    Recorded,
     /// Released nodes are replaced one by one under load, and the way back works
     Clusters,
 }
 
 pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let releases = Release::all()?;
+    let release = &Release::latest()?;
+    if arguments.record {
+        for archive in record(release)? {
+            println!("recorded {}", archive.display());
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
     let current = NodeProgram::this()?;
     let parts = match arguments.parts.as_slice() {
         [] => Part::value_variants(),
         chosen => chosen,
     };
     let mut exit_code = ExitCode::SUCCESS;
-    for (age, release) in releases.iter().enumerate().skip(usize::from(arguments.earlier)) {
-        // A build takes minutes.
-        let is_built = age == 0 || arguments.earlier;
-        for part in parts {
-            let result = match part {
-                Part::Programs if is_built => check_programs(release),
-                Part::Interfaces if is_built => check_interfaces(release, &current),
-                Part::Files if is_built => check_files(release, &current),
-                Part::Files if release.has_raft_log() => check_recorded_files(release),
-                Part::Clusters if is_built && release.shares_wire_version() => {
-                    check_clusters(release, &current)
-                }
-                Part::Programs | Part::Interfaces | Part::Files | Part::Clusters => continue,
-            };
-            match result {
-                Ok(summary) => println!("{part:?} of {}: ok, {summary}", release.name()),
-                Err(error) => {
-                    println!("{part:?} of {}: FAILED, {error:#}", release.name());
-                    exit_code = ExitCode::FAILURE;
-                }
+    for part in parts {
+        let result = match part {
+            Part::Programs => check_programs(release),
+            Part::Interfaces => check_interfaces(release, &current),
+            Part::Files => check_files(release, &current),
+            Part::Recorded => check_recorded(release, &current),
+            Part::Clusters => check_clusters(release, &current),
+        };
+        match result {
+            Ok(summary) => println!("{part:?}: ok, {summary}"),
+            Err(error) => {
+                println!("{part:?}: FAILED, {error:#}");
+                exit_code = ExitCode::FAILURE;
             }
         }
     }

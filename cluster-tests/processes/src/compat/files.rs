@@ -5,21 +5,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use test_support::resp::{Reply, RespClient};
 
-use super::release::{Release, Storage, files_below};
+use super::release::{Release, files_below};
 use crate::client::{Client, CookieJar};
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
 use crate::node_program::NodeProgram;
-use crate::process;
 use crate::wait::{TIMEOUT, run_for, wait_until};
 
-const NODES: usize = 3;
+pub(super) const NODES: usize = 3;
 
 /// A fourth node, whose certificate the release has revoked.
 const REVOKED: usize = NODES;
@@ -37,37 +35,61 @@ const USERS: usize = 20;
 pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
     let released = release.program()?;
     for signal in [Signal::TERM, Signal::KILL] {
-        let mut cluster = start(&released, release.traits.storage)?;
-        let cookies = match release.traits.storage {
-            Storage::SessionLog => Some(write_sessions(&cluster)?),
-            Storage::RaftLog => None,
-        };
-        if signal == Signal::KILL {
-            run_for(LOGGED_WITHIN);
-        }
-        end(&mut cluster, signal)?;
-        // Each of the two places of a revocation list must be enough.
-        if signal == Signal::TERM {
-            fs::remove_file(cluster.path("n1/revoked.pem"))?;
-        } else {
-            for node in 0..NODES {
-                fs::remove_file(cluster.path(&node_name(node)).join(KEPT_REVOCATIONS))?;
-            }
-        }
-        start_again(&mut cluster, current)
-            .and_then(|()| cookies.map_or(Ok(()), |cookies| check_sessions(&cluster, cookies)))
-            .with_context(|| format!("after {signal:?}; the nodes said:\n{}", cluster.logs()))?;
+        let (mut cluster, cookies) = write_folders(&released, signal)?;
+        open_folders(&mut cluster, cookies, current)
+            .with_context(|| format!("after {signal:?}"))?;
     }
-    if release.shares_wire_version() {
-        check_mixed_restore(&released, current)?;
-    }
+    check_mixed_restore(&released, current)?;
     Ok(format!("the folders of {NODES} nodes start unchanged, after a stop and after a crash"))
+}
+
+/// Three nodes and the revoked one, with certificates but without processes.
+pub(super) fn prepare(program: &NodeProgram) -> Result<Cluster> {
+    let setup = Setup { joining_later: 1, ..Setup::default() };
+    let mut cluster = Cluster::prepare(program, NODES, setup)?;
+    store_sessions(&mut cluster);
+    Ok(cluster)
+}
+
+/// Returns a cluster that has stored sessions and then got this signal, and the cookies of its users.
+pub(super) fn write_folders(
+    released: &NodeProgram,
+    signal: Signal,
+) -> Result<(Cluster, Vec<CookieJar>)> {
+    let mut cluster = start(released)?;
+    let cookies = write_sessions(&cluster)?;
+    if signal == Signal::KILL {
+        run_for(LOGGED_WITHIN);
+    }
+    end(&mut cluster, signal)?;
+    // Each of the two places of a revocation list must be enough.
+    if signal == Signal::TERM {
+        fs::remove_file(cluster.path("n1/revoked.pem"))?;
+    } else {
+        for node in 0..NODES {
+            fs::remove_file(cluster.path(&node_name(node)).join(KEPT_REVOCATIONS))?;
+        }
+    }
+    Ok((cluster, cookies))
+}
+
+/// Starts `current` on the folders of [`write_folders`]. Without cookies, they have no session logs.
+pub(super) fn open_folders(
+    cluster: &mut Cluster,
+    cookies: Vec<CookieJar>,
+    current: &NodeProgram,
+) -> Result<()> {
+    let mut result = start_again(cluster, current);
+    if result.is_ok() && !cookies.is_empty() {
+        result = check_sessions(cluster, cookies);
+    }
+    result.with_context(|| format!("the nodes said:\n{}", cluster.logs()))
 }
 
 /// All nodes go down in the middle of an upgrade: first together, then with the release as the last.
 fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<()> {
     for (upgraded, is_release_last) in [(0, false), (0, true), (NODES - 1, true)] {
-        let mut cluster = start(released, Storage::SessionLog)?;
+        let mut cluster = start(released)?;
         let cookies = write_sessions(&cluster)?;
         run_for(LOGGED_WITHIN);
         if is_release_last {
@@ -83,23 +105,6 @@ fn check_mixed_restore(released: &NodeProgram, current: &NodeProgram) -> Result<
     Ok(())
 }
 
-/// Reads the `raft.redb` of node n1 of three, as release 0.1.0 left it after a stop and after a
-/// crash. No later release writes that file, and this check needs no build. Returns a summary.
-pub fn check_recorded(release: &Release) -> Result<String> {
-    let folder = tempfile::tempdir()?;
-    let archive = release.workspace.join("cluster-tests/processes/released_raft_logs.tar.gz");
-    process::run(Command::new("tar").arg("-xzf").arg(archive).current_dir(&folder))?;
-    for file in ["stopped.redb", "crashed.redb"] {
-        let view = membership::last_released_view(&folder.path().join(file), &"n1".into())
-            .map_err(anyhow::Error::from_boxed)?
-            .with_context(|| format!("{file} has no view"))?;
-        let mut names: Vec<&str> = view.members.iter().map(|it| it.name.0.as_str()).collect();
-        names.sort_unstable();
-        ensure!(names == ["n1", "n2", "n3"], "{file} has the members {names:?}");
-    }
-    Ok("its recorded Raft logs name their members".to_owned())
-}
-
 /// Gives each node a session log and a Redis port.
 pub(super) fn store_sessions(cluster: &mut Cluster) {
     for node in 0..cluster.node_count() {
@@ -113,12 +118,8 @@ pub(super) fn store_sessions(cluster: &mut Cluster) {
     }
 }
 
-fn start(released: &NodeProgram, storage: Storage) -> Result<Cluster> {
-    let setup = Setup { joining_later: 1, ..Setup::default() };
-    let mut cluster = Cluster::prepare(released, NODES, setup)?;
-    if storage == Storage::SessionLog {
-        store_sessions(&mut cluster);
-    }
+fn start(released: &NodeProgram) -> Result<Cluster> {
+    let mut cluster = prepare(released)?;
     cluster.revoke(REVOKED, 0)?;
     cluster.start_nodes(0..NODES)?;
     cluster.wait_for_full_copies()?;
@@ -201,13 +202,13 @@ fn start_again(cluster: &mut Cluster, current: &NodeProgram) -> Result<()> {
     Ok(())
 }
 
-/// The contents of the files that an operator gave to the nodes, and of their Raft logs.
+/// The contents of the files that an operator gave to the nodes.
 fn unchanging_files(cluster: &Cluster) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut contents = BTreeMap::new();
     for node in 0..NODES {
         let folder = cluster.path(&node_name(node));
         for file in files_below(&folder)? {
-            if file.parent() == Some(&folder) || file.ends_with("raft.redb") {
+            if file.parent() == Some(&folder) {
                 contents.insert(file.clone(), fs::read(file)?);
             }
         }

@@ -1,5 +1,6 @@
 //! Compares what scripts and dashboards depend on: configuration keys, subcommands, flags, routes,
-//! metrics and JSON fields. Each is a line of text, and no released line may be missing.
+//! metrics and JSON fields. Each is a line of text, and a released line may be missing only if
+//! the changelog removes it, or if it is a field that the manual does not show.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,34 +9,38 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::files::store_sessions;
-use super::release::{Release, Storage, files_below};
+use super::manual::{removed_names, shown_names, words};
+use super::release::{Release, files_below};
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, Setup};
 use crate::node_program::NodeProgram;
 
 const NODES: usize = 3;
 
-/// Commands whose output with `--json` is compared, if the release has them.
-const JSON_COMMANDS: [&str; 6] = [
-    "status",
-    "members",
-    "upgrade",
-    "sessions count",
-    "sessions list --user=ada",
-    "sessions end --user=ada",
-];
+/// Commands whose output with `--json` is compared.
+const JSON_COMMANDS: [&str; 5] =
+    ["status", "members", "sessions count", "sessions list --user=ada", "sessions end --user=ada"];
 
 type Lines = BTreeSet<String>;
 
 /// Fails with everything that `current` lacks. Returns a summary.
 pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
     let routes = released_routes(release)?;
-    let mut before = observe(&release.program()?, release, &routes)?;
+    let mut before = observe(&release.program()?, &routes)?;
     before.extend(keys_in(&fs::read_to_string(release.source().join("configs/node.toml"))?));
-    let mut after = observe(current, release, &routes)?;
+    let mut after = observe(current, &routes)?;
     after.extend(replica::Config::keys().iter().map(|key| format!("key {key}")));
-    let missing: Vec<&str> = before.difference(&after).map(String::as_str).collect();
-    ensure!(missing.is_empty(), "the release had:\n  {}", missing.join("\n  "));
+    let shown = shown_names(release)?;
+    before.retain(|line| field_name(line).is_none_or(|name| shown.contains(name)));
+    let removed = removed_names(release)?;
+    let mut missing: Vec<&str> = before.difference(&after).map(String::as_str).collect();
+    missing.retain(|line| !words(line).any(|word| removed.contains(word)));
+    ensure!(
+        missing.is_empty(),
+        "the release had:\n  {}\nKeep these, or name them in an entry of CHANGELOG.md that begins \
+         with \"Removed: \"",
+        missing.join("\n  ")
+    );
 
     let mut counts = Vec::new();
     for kind in ["key", "command", "flag", "route", "metric", "field"] {
@@ -46,16 +51,24 @@ pub fn check(release: &Release, current: &NodeProgram) -> Result<String> {
     Ok(counts.join(", "))
 }
 
-/// What `program` shows when it is used as `release` could be.
-fn observe(program: &NodeProgram, release: &Release, routes: &Lines) -> Result<Lines> {
+/// The last name in the path of a field; `None` for another kind of line.
+fn field_name(line: &str) -> Option<&str> {
+    let path = match line.strip_prefix("type of ") {
+        Some(typed) => typed.rsplit_once(": ")?.0,
+        None => line.strip_prefix("field ")?,
+    };
+    let (_source, names) = path.rsplit_once(' ')?;
+    words(names).last()
+}
+
+/// What `program` shows when it is used as the release could be.
+fn observe(program: &NodeProgram, routes: &Lines) -> Result<Lines> {
     let mut lines = Lines::new();
     add_commands(program, &[], &mut lines)?;
     // `app.http` is in every generated configuration; this is the other released key of the program.
     let variables = &[("REPLICA__APP__CONTRACT", "true")];
     let mut cluster = Cluster::prepare(program, NODES, Setup { variables, ..Setup::default() })?;
-    if release.traits.storage == Storage::SessionLog {
-        store_sessions(&mut cluster);
-    }
+    store_sessions(&mut cluster);
     cluster.start_nodes(0..NODES)?;
     cluster.wait_until_connected()?;
     let http = cluster.http(0);
@@ -78,9 +91,6 @@ fn observe(program: &NodeProgram, release: &Release, routes: &Lines) -> Result<L
     cluster.wait_until_converged()?;
     for command in JSON_COMMANDS {
         let words: Vec<&str> = command.split(' ').chain(["--json"]).collect();
-        if !lines.contains(&format!("command {}", words[0])) {
-            continue;
-        }
         let output = serde_json::from_str(&cluster.operate(0, &words)?)?;
         add_fields(&format!("{command} --json "), &output, &mut lines);
     }
@@ -128,11 +138,7 @@ fn keys_in(text: &str) -> Lines {
 
 /// A router cannot list its routes, so they come from the source.
 fn released_routes(release: &Release) -> Result<Lines> {
-    let mut service = release.source().join("crates/internal/service/src");
-    if !service.exists() {
-        service = release.source().join("crates/service/src");
-    }
-    let mut files = files_below(&service)?;
+    let mut files = files_below(&release.source().join("crates/internal/service/src"))?;
     files.push(release.source().join("crates/replica/src/web/health.rs"));
     let mut routes = Lines::new();
     for file in files {

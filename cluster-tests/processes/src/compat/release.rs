@@ -1,102 +1,21 @@
-//! The releases, taken from git history and built once.
+//! The latest release, taken from git history and built once.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use protocol::wire::WIRE_VERSION_MIN;
 use test_support::program::cargo;
 
 use crate::node_program::NodeProgram;
 use crate::process;
 
-/// All releases, the latest first. Add one after each release.
-const RELEASES: [ReleaseTraits; 12] = [
-    ReleaseTraits {
-        commit: "0a398527dab2e491569117a9f0ceaed59fe14298",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "878def90d3b7a79fb3110b556fca9e5909e72cd0",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "244c1b343d71d622aeb7e051497ea8fdb407b28f",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "f057c4841059b4cec31298c02ad5674c79964e29",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "0982e0289bcd1a843156b836ded0324d1dd9f248",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "8ea3c3ebd1ff50d82f3c49b3b5612e2ff6040043",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "f4f03e196d0b4f3191f1b7be0bac696b3688b5ec",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "ade21ec6ffba2cbea93074016f4d225a2a10ab0f",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "80bcff4c531b695e44f468bdeb9c4453d1d93da2",
-        wire_version: 7,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "86ca96bafe9c0cf88e95eccf88d82eb5bb561a11",
-        wire_version: 6,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "83c7cfb5e00f322914919af6bafb48df72cde650",
-        wire_version: 5,
-        storage: Storage::SessionLog,
-    },
-    ReleaseTraits {
-        commit: "19bb8b67c151750ce5b6e41ee1197d40bfc5608b",
-        wire_version: 4,
-        storage: Storage::RaftLog,
-    },
-];
-
-/// What the checks must know about a release.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReleaseTraits {
-    commit: &'static str,
-    /// The newest one that it speaks.
-    wire_version: u8,
-    pub(crate) storage: Storage,
-}
-
-/// What a release keeps on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Storage {
-    /// The members, in `raft.redb`.
-    RaftLog,
-    /// Sessions and the keys of the Redis port, in `persistence.dir`.
-    SessionLog,
-}
+/// The commit of the latest release.
+pub(crate) const LATEST_RELEASE: &str = "0a398527dab2e491569117a9f0ceaed59fe14298";
 
 /// The source of a release, below the target folder.
 #[derive(Debug)]
 pub struct Release {
-    pub(crate) traits: ReleaseTraits,
     /// The root of the current source.
     pub(super) workspace: PathBuf,
     pub(super) target: PathBuf,
@@ -105,40 +24,16 @@ pub struct Release {
 }
 
 impl Release {
+    /// Exports the source of the latest release, unless an earlier run did.
     pub fn latest() -> Result<Self> {
-        Self::export(RELEASES[0])
-    }
-
-    /// The latest first.
-    pub fn all() -> Result<Vec<Self>> {
-        RELEASES.into_iter().map(Self::export).collect()
-    }
-
-    /// The beginning of its commit's hash.
-    pub fn name(&self) -> &'static str {
-        &self.traits.commit[..8]
-    }
-
-    /// True if it keeps the members in `raft.redb`.
-    pub fn has_raft_log(&self) -> bool {
-        self.traits.storage == Storage::RaftLog
-    }
-
-    /// True if its nodes can be in one cluster with those of the current source.
-    pub const fn shares_wire_version(&self) -> bool {
-        self.traits.wire_version >= WIRE_VERSION_MIN
-    }
-
-    /// Exports the source, unless an earlier run did.
-    fn export(traits: ReleaseTraits) -> Result<Self> {
-        let commit = traits.commit;
+        let commit = LATEST_RELEASE;
         let package = std::env::var_os("CARGO_MANIFEST_DIR")
             .context("CARGO_MANIFEST_DIR is not set: start this program with `cargo x`")?;
         let workspace = Path::new(&package).join("../..");
         let program = std::env::current_exe().context("cannot find this program")?;
         let target = program.ancestors().nth(2).context("this program has no target folder")?;
         let folder = target.join("released").join(commit);
-        let release = Self { traits, workspace, target: target.to_owned(), folder };
+        let release = Self { workspace, target: target.to_owned(), folder };
         if !release.source().exists() {
             // An interrupted export must not count as finished.
             let partial = release.folder.join("partial");
@@ -150,6 +45,11 @@ impl Release {
             fs::rename(partial, release.source())?;
         }
         Ok(release)
+    }
+
+    /// The beginning of its commit's hash.
+    pub fn name(&self) -> &'static str {
+        &LATEST_RELEASE[..8]
     }
 
     pub(super) fn source(&self) -> PathBuf {
@@ -167,12 +67,10 @@ impl Release {
             for package in ["replica-protocol", "replica-session"] {
                 build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
             }
-            if self.traits.commit == RELEASES[0].commit {
-                // CI builds this release, so it gets the versions and features that are compiled
-                // already. In the current source, the comparisons enable this feature.
-                fs::copy(self.workspace.join("Cargo.lock"), self.source().join("Cargo.lock"))?;
-                build.arg("--features=redis/connection-manager");
-            }
+            // The release gets the versions and features that are compiled already. In the current
+            // source, the comparisons enable this feature.
+            fs::copy(self.workspace.join("Cargo.lock"), self.source().join("Cargo.lock"))?;
+            build.arg("--features=redis/connection-manager");
             process::run_build(&mut build).context("cannot build the release")?;
         }
         Ok(NodeProgram::at(program))
@@ -197,7 +95,7 @@ impl Release {
     fn unpack(&self, folder: &Path) -> Result<()> {
         fs::create_dir_all(folder)?;
         let archive = self.folder.join("source.tar");
-        process::run(self.git().args(["archive", self.traits.commit, "--output"]).arg(&archive))?;
+        process::run(self.git().args(["archive", LATEST_RELEASE, "--output"]).arg(&archive))?;
         process::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
         Ok(fs::remove_file(archive)?)
     }

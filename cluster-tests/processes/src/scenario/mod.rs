@@ -53,8 +53,7 @@ pub use upgrade::upgrade_from;
 pub enum Scenario {
     /// Each node is stopped with SIGTERM and started again, one after another
     RollingRestart,
-    /// Nodes of the previous release are upgraded, downgraded, and upgraded permanently; then the
-    /// previous release is refused
+    /// Nodes of the previous release are upgraded, downgraded, and upgraded again
     Upgrade,
     /// Three deploys replace the secret
     Rotation,
@@ -124,7 +123,7 @@ pub enum Scenario {
     /// and a rolling restart. Needs Debian's tomcat10, tomcat10-examples and default-jdk-headless
     Tomcat,
     /// The same requests go to Tomcat's own cluster and to our manager; also outages, costs, the switch and
-    /// earlier jars. `cargo x recipes tomcat` runs it on Tomcat 9, 10.1 and 11
+    /// the released jar. `cargo x recipes tomcat` runs it on Tomcat 9, 10.1 and 11
     TomcatProbe,
 }
 

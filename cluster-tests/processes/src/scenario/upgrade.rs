@@ -40,7 +40,6 @@ pub fn upgrade_from(
 }
 
 /// Upgrades all nodes, downgrades them, changes the members of a mixed cluster, and upgrades again.
-/// Both releases speak one wire version, so `replica-node upgrade` does not close the way back.
 fn upgrade(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let current = run.program;
     let setup = Setup { joining_later: 1, ..Setup::default() };
@@ -48,11 +47,7 @@ fn upgrade(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         replace_all(test, current, Leader::First)?;
         replace_all(test, released, Leader::Last)?;
         change_mixed_members(test, [released, current])?;
-        replace_all(test, current, Leader::Last)?;
-        test.step("going back after `replica-node upgrade`");
-        let printed = test.cluster.operate(0, &["upgrade"])?;
-        ensure!(printed.contains("already use"), "`upgrade` says: {printed}");
-        replace(test, test.node_with(Role::Follower)?, released)
+        replace_all(test, current, Leader::Last)
     })
 }
 

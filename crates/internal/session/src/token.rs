@@ -11,7 +11,7 @@ use crate::limits::TOKEN_ENTRIES_MAX;
 use crate::{HybridTime, Incarnation, SessionKey, Side, Time, VersionVector};
 
 const LAYOUT: u8 = 1;
-/// A [`Side`] follows the head. Releases before 0.3.6 ignore such a token (rule K4).
+/// A [`Side`] follows the head (rule K4).
 const LAYOUT_WITH_SIDE: u8 = 2;
 const HEAD_BYTES: usize = 1 + 6;
 const ENTRY_BYTES: usize = 16;

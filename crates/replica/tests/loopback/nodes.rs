@@ -129,8 +129,7 @@ async fn without_a_majority_a_node_refuses_writes_if_configured() {
     drop(back);
 }
 
-/// An earlier release cannot read a token with a side. After a rollback, such a CSRF token would
-/// get 403, and such a refresh token would sign its user out.
+/// A side concerns only the version of a session, so CSRF tokens and refresh tokens stay short.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_version_token_of_a_node_that_misses_others_names_a_side() {
     async fn token_lengths(node: &Replica) -> [usize; 3] {

@@ -211,7 +211,7 @@ async fn a_client_with_a_header_that_lost_its_new_id_signs_in_at_once() {
     }
 }
 
-/// A fixed member of release 0.3.0 issues only the first part until it has met all members.
+/// A page that release 0.3.0 has rendered may have such a token.
 #[tokio::test]
 async fn a_form_with_only_the_first_part_of_its_token_is_valid() {
     let mut cluster = Cluster::new(Members::Fixed, 3, "");

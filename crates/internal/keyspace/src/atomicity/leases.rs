@@ -22,7 +22,7 @@
 //!
 //! Invariant: while all nodes answer and none joins or leaves, a key has at most one lease (rule D14),
 //! and the owners of the key have every write under a lease before that lease ends (rule Q4).
-//! Signatures only decide who tries first; nodes of release 0.3.1 neither write nor read them.
+//! Signatures only decide who tries first.
 //!
 //! Example: node A holds the lease, and its scripts keep coming. Scripts arrive on B at 10 ms and on C at
 //! 12 ms, and both nodes sign. A still serves the scripts that arrived within `open_for` after

@@ -39,8 +39,8 @@ pub(crate) const LEASE_PREFIX: &str = "turn:";
 
 const NAMESPACE_PREFIX: &str = "resp.";
 
-/// Marks an expiry as provisional. It stands between the two times of the register, where earlier
-/// releases ignore it: they read only the first and the last eight bytes.
+/// Marks an expiry as provisional. It stands between the two times of the register, which are
+/// its first and its last eight bytes.
 const PROVISIONAL_MARK: &[u8] = b"?";
 
 /// The purpose of a record.

@@ -1,8 +1,7 @@
 //! Prolongs keys whose records are not lasting.
 //!
-//! Such a record lives for 29 or 30 days. Releases before 0.2.0 wrote no others, and a fixed member
-//! of release 0.3.0 may write them until it has met all members. If the key is to live longer, the
-//! sweep moves the content to a lasting record.
+//! Such a record lives for 29 or 30 days. Session logs of releases before 0.3.1 may hold it. If the
+//! key is to live longer, the sweep moves the content to a lasting record.
 
 use session::{Edit, Time};
 

@@ -174,7 +174,7 @@ async fn only_the_first_write_shares_the_expiry() {
     for expiries_ms in [[None, None], [Some(1_000), None], [None, Some(1_000)]] {
         let keys = two_records_expiring(expiries_ms).await;
         keys.hash_set(KEY, &[(b"a", b"99")]).await.unwrap();
-        // A node of an earlier release goes by the expiry of each record.
+        // Each record has the expiry.
         let entry = keys.entry(KEY).await.unwrap();
         assert!(entry.live.iter().all(|it| it.expiry() == entry.expiry()), "{expiries_ms:?}");
         keys.host().commits.lock().clear();
