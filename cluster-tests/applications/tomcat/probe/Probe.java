@@ -12,8 +12,8 @@ import org.apache.tomcat.util.modeler.Registry;
  * Sends the same requests to two Tomcats with DeltaManager and to two with our manager, and then
  * checks what only our manager promises. All Tomcats are embedded in this process.
  *
- * <p>Arguments: a folder for files, our jar, the Redis ports of two nodes, and any jars of earlier
- * releases, the latest last. The property `only` is a regular expression that selects checks by
+ * <p>Arguments: a folder for files, our jar, the Redis ports of two nodes, and perhaps the jar
+ * of the latest release. The property `only` is a regular expression that selects checks by
  * their names. {@link Hangs} needs two more properties.
  */
 public final class Probe {
@@ -62,13 +62,9 @@ public final class Probe {
         new NextClicks(delta, ours).run();
         new ManagerApplication(delta, ours).run();
         new Switches(delta, ours).run();
-        for (String old : List.of(arguments).subList(4, arguments.length)) {
-            String name = Path.of(old).getFileName().toString();
-            Upgrades upgrades = new Upgrades(name, Pair.withJars(folder, nodes, Pair.load(old), jar));
-            upgrades.run();
-            if (old.equals(arguments[arguments.length - 1])) {
-                upgrades.runWithGuards();
-            }
+        if (arguments.length > 4) {
+            new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[4]), jar)).run();
+            new RecordedSession(ours, folder.resolve("recorded-session.txt")).run();
         }
         new Hangs(ours).run();
     }

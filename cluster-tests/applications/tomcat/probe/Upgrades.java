@@ -1,31 +1,26 @@
-/** Tomcat A has the jar of an earlier release, and B the current one. */
+/** Tomcat A has the jar of the latest release, and B the current one. */
 final class Upgrades {
     private static final int OLD = Pair.A;
     private static final int NEW = Pair.B;
 
-    private final String oldJar;
     private final Pair pair;
 
-    Upgrades(String oldJar, Pair pair) {
-        this.oldJar = oldJar;
+    Upgrades(Pair pair) {
         this.pair = pair;
     }
 
     void run() {
         for (int first = OLD; first <= NEW; first++) {
             int creator = first;
-            String name = oldJar + ": a session of the " + (first == OLD ? "old" : "new") + " jar ";
+            String name = "upgrade: a session of the " + (first == OLD ? "old" : "new") + " jar ";
             Probe.check(name + "has each change on both", () -> changes(creator));
             Probe.check(name + "signs in and out on both", () -> logins(creator));
             Probe.check(name + "lives while the other jar uses it", () -> timeouts(creator));
         }
-        Probe.check(oldJar + ": a session stays with the Service that uses it", this::services);
-        Probe.check(oldJar + ": a guard hides no later write of either jar", this::guards);
-    }
-
-    /** Only the jars from 0.3.2 on read the guard, which has the value after these calls. */
-    void runWithGuards() {
-        Probe.check(oldJar + ": each jar reads the objects that the other one replaces", () -> {
+        Probe.check("upgrade: a session stays with the Service that uses it", this::services);
+        Probe.check("upgrade: a guard hides no later write of either jar", this::guards);
+        // After these calls, the guard has the value.
+        Probe.check("upgrade: each jar reads the objects that the other one replaces", () -> {
             Browser browser = pair.deploy().browser();
             browser.run(OLD, "create fill:large:5000 badge:card:0");
             for (int writer : new int[] {NEW, OLD, NEW}) {

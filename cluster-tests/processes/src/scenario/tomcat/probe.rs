@@ -11,6 +11,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 
 use crate::cluster::{Credentials, Nodes as _, Setup};
+use crate::compat::LATEST_RELEASE;
 use crate::ports::free_tcp_ports;
 use crate::process;
 use crate::scenario::load_test::start_founders;
@@ -23,10 +24,12 @@ const NODES: usize = 3;
 const DEFAULT_JARS: &str = "/usr/share/java/tomcat10";
 const LIBRARIES: &str = "annotations-api api catalina catalina-ha coyote jaspic-api jni juli servlet-api tribes util util-scan";
 
-/// The releases whose sessions this jar opens. That of 0.3.0 needs Tomcat 10.1 and Java 17.
-const OLD_COMMITS: [&str; 3] = ["80bcff4c", "ade21ec6", "f4f03e19"];
+/// What builds the jar of the latest release.
 const OLD_FILES: [&str; 4] =
     ["crates/tomcat", "scripts/packaging/tomcat.sh", "LICENSE-APACHE", "LICENSE-MIT"];
+
+/// The fields of a session that an early jar has stored.
+const RECORDED_SESSION: &str = "recorded-session.txt";
 
 pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let jars = env::var("TOMCAT_JARS").unwrap_or_else(|_| DEFAULT_JARS.to_owned());
@@ -43,11 +46,9 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     } else {
         build_jar(&jar)?;
     }
-    let mut old_jars = Vec::new();
+    let mut old_jar = None;
     if jars == DEFAULT_JARS && java == "java" {
-        for commit in OLD_COMMITS {
-            old_jars.push(build_old_jar(&folder.join(commit), commit)?);
-        }
+        old_jar = Some(build_old_jar(&folder.join("released"))?);
     }
     let mut class_path = folder.display().to_string();
     for library in LIBRARIES.split(' ') {
@@ -69,7 +70,7 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     probe.arg(format!("-DfirstNode={}", cluster.process(0)?.id()));
     probe.arg(format!("-DsecondHttp={}", cluster.http(1)));
     probe.args(JAVA_OPTIONS.split(' ')).args(["-cp", &class_path, "Probe"]);
-    probe.arg(folder).arg(jar).args(&ports[..2]).args(old_jars);
+    probe.arg(folder).arg(jar).args(&ports[..2]).args(old_jar);
     let output = probe.output().with_context(|| format!("cannot run {java}"))?;
 
     let mut report = run.new_report();
@@ -82,14 +83,14 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     Ok(report)
 }
 
-fn build_old_jar(folder: &Path, commit: &str) -> Result<PathBuf> {
+fn build_old_jar(folder: &Path) -> Result<PathBuf> {
     fs::create_dir(folder)?;
     let archive = folder.join("old.tar");
     let mut git = Command::new("git");
-    git.args(["-C", ROOT, "archive", "--output"]).arg(&archive).arg(commit).args(OLD_FILES);
+    git.args(["-C", ROOT, "archive", "--output"]).arg(&archive).arg(LATEST_RELEASE).args(OLD_FILES);
     process::run(&mut git).context("in a shallow clone, run `git fetch --unshallow`")?;
     process::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(folder))?;
-    let jar = folder.join(format!("{commit}.jar"));
+    let jar = folder.join("released.jar");
     let mut build = Command::new(folder.join("scripts/packaging/tomcat.sh"));
     process::run(build.arg(&jar).env_remove("CATALINA_HOME"))?;
     Ok(jar)
@@ -97,6 +98,7 @@ fn build_old_jar(folder: &Path, commit: &str) -> Result<PathBuf> {
 
 /// Compiles the probe for the package in which this Tomcat has the Servlet API.
 fn compile(folder: &Path, class_path: &str, package: &str) -> Result<()> {
+    fs::copy(source(RECORDED_SESSION), folder.join(RECORDED_SESSION))?;
     let mut javac = Command::new("javac");
     javac.args(["--release", "11", "-cp", class_path, "-d"]).arg(folder);
     for file in fs::read_dir(source("probe"))? {

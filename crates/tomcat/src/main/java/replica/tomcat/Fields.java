@@ -6,8 +6,7 @@ import org.apache.catalina.authenticator.Constants;
 /**
  * The fields in the hash of a session. Later releases must read this layout.
  *
- * <p>The first two fields are decimal numbers. Every other field begins with one serialised object,
- * because release 0.3.0 warns about any other content.
+ * <p>The first two fields are decimal numbers. Every other field begins with one serialised object.
  */
 final class Fields {
     /** Unix time in milliseconds. A hash without this field is no session. */
@@ -16,7 +15,7 @@ final class Fields {
     /** The timeout in seconds. */
     static final String INTERVAL = "interval";
 
-    /** The {@link ServiceName} of the session. Release 0.3.0 writes none. */
+    /** The {@link ServiceName} of the session. A session of release 0.3.0 has none. */
     static final String SERVICE = "service";
 
     /** Only {@link SwitchValve} has used the session so far. The value is a serialised null. */

@@ -102,11 +102,7 @@ final class SessionRecord {
         if (ttlMs == null) {
             return false;
         }
-        SessionTimer found = SessionTimer.resume(timer.interval, ttlMs);
-        if (found.hasRestartedSince(timer)) {
-            return false;
-        }
-        timer = found;
+        timer = SessionTimer.resume(timer.interval, ttlMs);
         return true;
     }
 
@@ -199,7 +195,7 @@ final class SessionRecord {
         sizes.clear();
         markers.clear();
         note(snapshot.fields);
-        isTraceable = !markers.isEmpty() && !timer.hidesUnmarkedWrites();
+        isTraceable = !markers.isEmpty();
     }
 
     /** Begins with the interval and the smallest fields, so that as many as possible fit. */

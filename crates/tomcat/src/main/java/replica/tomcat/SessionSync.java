@@ -90,7 +90,7 @@ final class SessionSync {
         }
     }
 
-    /** Keeps a session of release 0.3.0 from the other Services of this Tomcat. */
+    /** Keeps a session without a Service from the other Services of this Tomcat. */
     void claimForService() {
         Map<String, byte[]> owner = Map.of(Fields.SERVICE, manager.store().service.bytes());
         exchange(() -> record.write(owner, List.of(), false));

@@ -5,10 +5,6 @@ package replica.tomcat;
  *
  * <p>A request restarts the timer only after some slack, so most reads write nothing. The timer
  * runs longer by that slack, so no session ends early.
- *
- * <p>The jar of release 0.3.0 marks none of its writes, so the timer has to reveal that jar. This
- * release sets an expiry that is a little shorter than 0.3.0 accepts. Each request on 0.3.0
- * therefore restarts the timer, and the timer then shows a negative idle time.
  */
 final class SessionTimer {
     /** A key outlives its session by about this time, so that a Tomcat can tell the listeners. */
@@ -72,21 +68,7 @@ final class SessionTimer {
         return idleMs > slackMs(interval) || idleMs < -3 * slackMs(interval);
     }
 
-    /** True while a request on 0.3.0 could write without restarting the timer. */
-    boolean hidesUnmarkedWrites() {
-        return idleMs() < -toleranceMs();
-    }
-
-    boolean hasRestartedSince(SessionTimer earlier) {
-        return Math.abs(deadlineMs - earlier.deadlineMs) > toleranceMs();
-    }
-
-    /** Covers the time of a round trip, and differences between the clocks of the nodes. */
-    private long toleranceMs() {
-        return slackMs(interval) / 4;
-    }
-
-    /** 0.3.0 adds the whole grace, and leaves an expiry alone that is shorter by one slack. */
+    /** Stored expiries depend on this figure. */
     private static long graceMs(int interval) {
         return GRACE_MS - slackMs(interval) * 3 / 2;
     }

@@ -4,11 +4,11 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 
 /**
- * What follows the serialised object of a mutable attribute. Release 0.3.0 reads none of it.
+ * What follows the serialised object of a mutable attribute.
  *
  * <p>The identity is eight random bytes and a tag. It stays while the object changes, and two
  * attributes with one object share it. A change in place adds its base, which is a version of
- * {@link Precedence}, and then repeats the identity, because release 0.3.1 reads that from the end.
+ * {@link Precedence}, and then repeats the identity, so that every value ends with it.
  */
 final class StoredValue {
     private static final int IDENTITY_TAG = 0xff1de271;
