@@ -10,7 +10,7 @@ type Layers = (&'static str, &'static str);
 const CRATES: [Layers; 3] = [
     (
         "crates/internal/protocol/src/",
-        "limits counters violation ack range session_events wire_version retry_budget codec \
+        "limits counters violation ack range session_events wire_version retry_budget codec numbers \
          membership liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends touches outbox reporter unsynced commit repair handoff memory \
          capacity read node withdrawal",

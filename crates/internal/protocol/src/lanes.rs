@@ -14,11 +14,8 @@ use session::{Incarnation, SessionKey, Time, VersionVector};
 
 use crate::limits::BARRIER_RETRY_MS;
 use crate::message::{Lane, Message};
+use crate::numbers::Number;
 use crate::retry_budget::backoff_ms;
-
-/// The request number of a barrier is this plus the time when it was sent. Other requests count
-/// from 0.
-const BARRIER_BASE: u64 = 1 << 63;
 
 /// What one shard knows of the lanes to the other members.
 // Rule repeat-only-dropped (B7).
@@ -56,10 +53,10 @@ impl Lanes {
         is_lost
     }
 
-    /// The peer has answered the barrier with this request number.
-    pub(crate) fn handle_answer(&mut self, peer: Incarnation, lane: Lane, request: u64) {
+    /// The peer has answered the barrier that was `sent` at this time.
+    pub(crate) fn handle_answer(&mut self, peer: Incarnation, lane: Lane, sent: Time) {
         if let Some(progress) = self.lanes.get_mut(&(peer, lane)) {
-            let sent = Time(request - BARRIER_BASE).min(progress.last_barrier);
+            let sent = sent.min(progress.last_barrier);
             // A request of the same millisecond may have followed the barrier.
             progress.flushed = progress.flushed.max(sent.minus(1));
             if sent == progress.last_barrier {
@@ -94,14 +91,9 @@ impl Lanes {
     }
 }
 
-/// True if this is the number of a barrier.
-pub(crate) const fn is_barrier(request: u64) -> bool {
-    request >= BARRIER_BASE
-}
-
 /// The barrier for this lane. It is an ordinary request, so every release answers it.
 pub(crate) fn barrier(lane: Lane, now: Time) -> Message {
-    let request = BARRIER_BASE | now.0;
+    let request = Number::Barrier(now).encode();
     match lane {
         Lane::Live => {
             // Keys are hashes, so no session has this one.
@@ -126,11 +118,11 @@ mod tests {
         assert_eq!(lanes.take_due(NOW), []);
         assert!(!lanes.confirm_loss(PEER, Lane::Live, NOW.minus(1)));
         assert_eq!(lanes.take_due(NOW), [(PEER, Lane::Live)]);
-        lanes.handle_answer(PEER, Lane::Live, BARRIER_BASE + NOW.0);
+        lanes.handle_answer(PEER, Lane::Live, NOW);
         assert!(lanes.confirm_loss(PEER, Lane::Live, NOW.minus(1)));
         assert!(!lanes.confirm_loss(PEER, Lane::Bulk, NOW.minus(1)));
         assert!(!lanes.confirm_loss(Incarnation(3), Lane::Live, NOW.minus(1)));
-        lanes.handle_answer(PEER, Lane::Live, u64::MAX);
+        lanes.handle_answer(PEER, Lane::Live, Time(u64::MAX));
         assert!(!lanes.confirm_loss(PEER, Lane::Live, NOW), "no later barrier was sent");
     }
 

@@ -52,6 +52,7 @@ mod membership;
 mod memory;
 mod message;
 mod node;
+mod numbers;
 mod options;
 mod outbox;
 pub mod persistence;

@@ -34,11 +34,6 @@ use crate::event::{CommitOutcome, CommitReceipt};
 use crate::range::KeyRange;
 use crate::store::Digest;
 
-/// A [`Message::Fetched`] whose number is this plus that of a request announces that the answer to
-/// the request may be old. Releases before 0.3.8 ignore it, like any answer to an unknown request.
-// Rule catch-up-after-pause (N7).
-pub(crate) const STALE_NOTICE_BASE: u64 = 1 << 62;
-
 /// The queue of a connection that a message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
@@ -116,8 +111,8 @@ pub enum Message {
         /// Version of the sender's copy.
         have: VersionVector,
     },
-    /// The part of an owner's copy that the receiver lacks. With a number from 2^62 on, it has no
-    /// copy, and is the notice of rule N7 or the answer to a barrier (rule B7).
+    /// The part of an owner's copy that the receiver lacks. Some numbers have another meaning; see
+    /// `numbers.rs`.
     Fetched {
         /// Number of the request.
         request: u64,

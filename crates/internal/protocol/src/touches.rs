@@ -14,9 +14,7 @@ use crate::cluster::Cluster;
 use crate::event::Ticket;
 use crate::limits::{BATCH_DELTAS_MAX, RETRANSMIT_MS_MIN, TICK_MS, TOUCH_WAIT_MS_MAX, TOUCHES_MAX};
 use crate::message::{Batch, DeltaRefusal, Lane};
-
-/// Batches of touches count from this number, those of the outbox from 1.
-const BATCH_BASE: u64 = 1 << 62;
+use crate::numbers::Number;
 
 /// Touches leave with the first tick after each multiple of this many milliseconds. So all shards of
 /// a process send at once, and share their datagrams.
@@ -181,7 +179,7 @@ impl Touches {
         let mut batches = Vec::new();
         for (peer, touches) in per_owner {
             for touches in touches.chunks(BATCH_DELTAS_MAX) {
-                let number = BATCH_BASE + self.batches;
+                let number = Number::Touches(self.batches).encode();
                 self.batches += 1;
                 let deltas = touches.iter().map(|(key, touch)| touch.delta(*key)).collect();
                 batches.push((peer, Batch { number, deltas }));
@@ -252,9 +250,4 @@ impl Touches {
     pub(crate) fn len(&self) -> usize {
         self.waiting.len() + self.commits.len() + self.in_flight_touches
     }
-}
-
-/// True if this is the number of a batch of touches.
-pub(crate) const fn is_touch_batch(number: u64) -> bool {
-    number >= BATCH_BASE
 }

@@ -13,10 +13,8 @@ use crate::message::{Commit, Lane, Lifecycle, Message};
 use crate::read::PendingRead;
 use crate::unavailable::UnavailableReason;
 use crate::users::is_repeatable;
+use crate::numbers::Number;
 use crate::violation::Violation;
-
-/// Request number of a probe. The answer shows only that an owner is reachable.
-pub(super) const PROBE: u64 = 0;
 
 impl Node {
     /// The owners that have a forwarded commit and have stopped answering, once for each commit.
@@ -142,7 +140,7 @@ impl Node {
             }
             self.cluster.note_probed(owner, now);
             let have = have.clone();
-            self.send(owner, Lane::Live, Message::Fetch { request: PROBE, key, have });
+            self.send(owner, Lane::Live, Message::Fetch { request: Number::Probe.encode(), key, have });
         }
     }
 

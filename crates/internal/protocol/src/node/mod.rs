@@ -38,12 +38,12 @@ use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::ends::{Ends, SessionEnd};
 use crate::event::{Event, Ticket};
-use crate::lanes::{Lanes, barrier, is_barrier};
+use crate::lanes::{Lanes, barrier};
 use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
 use crate::membership::View;
 use crate::memory::Memory;
-use crate::message::{Commit, Envelope, Lane, Message, STALE_NOTICE_BASE, Transmit};
+use crate::message::{Commit, Envelope, Lane, Message, Transmit};
 use crate::options::Options;
 use crate::outbox::Outbox;
 use crate::persistence::Unrestored;
@@ -244,12 +244,6 @@ impl Node {
             Message::Fetch { request, key, have } => {
                 self.handle_fetch(from, request, key, have, now);
             }
-            Message::Fetched { request, .. } if is_barrier(request) => {
-                self.lanes.handle_answer(from, Lane::Live, request);
-            }
-            Message::Fetched { request, .. } if request >= STALE_NOTICE_BASE => {
-                self.pending_reads.note_stale_answer(request - STALE_NOTICE_BASE, from);
-            }
             Message::Fetched { request, synced, delta } => {
                 self.handle_fetched((from, epoch), request, synced, delta, now);
             }
@@ -288,9 +282,6 @@ impl Node {
                 self.handle_list((from, epoch), round, (slot, after), &entries, more, now);
             }
             Message::Need { request, wants } => self.handle_need(from, request, wants, now),
-            Message::Supplied { request, .. } if is_barrier(request) => {
-                self.lanes.handle_answer(from, Lane::Bulk, request);
-            }
             Message::Supplied { request, supply } => {
                 self.handle_supplied(from, request, supply, now);
             }

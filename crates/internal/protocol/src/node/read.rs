@@ -7,10 +7,10 @@ use session::{
 };
 
 use super::Node;
-use super::forward::PROBE;
 use crate::event::{Event, OpenOutcome, Ticket};
 use crate::limits::{PENDING_READS_MAX, RANGE_PAGE_SESSIONS_MAX};
-use crate::message::{Lane, Message, STALE_NOTICE_BASE};
+use crate::message::{Lane, Message};
+use crate::numbers::Number;
 use crate::range::{KeyRange, RangePage};
 use crate::read::{PendingRead, Purpose, ReadContext, ReadResult, first_page};
 use crate::store::{ApplyOutcome, StateRef};
@@ -260,9 +260,9 @@ impl Node {
     /// synced owner, a read fails.
     // Rule catch-up-after-pause (N7).
     fn send_stale_notice(&mut self, to: Incarnation, request: u64, now: Time) {
-        let is_read = request != PROBE && request < STALE_NOTICE_BASE;
+        let is_read = matches!(Number::of_request(request), Number::Ordinary(_));
         if is_read && (self.may_have_missed_writes(now) || self.is_minority()) {
-            let request = STALE_NOTICE_BASE + request;
+            let request = Number::StaleNotice(request).encode();
             self.send(to, Lane::Live, Message::Fetched { request, synced: false, delta: None });
         }
     }
@@ -275,8 +275,11 @@ impl Node {
         delta: Option<Delta>,
         now: Time,
     ) {
-        if request == PROBE {
-            return self.handle_probe_answer(now);
+        match Number::of_request(request) {
+            Number::Probe => return self.handle_probe_answer(now),
+            Number::Barrier(sent) => return self.lanes.handle_answer(from, Lane::Live, sent),
+            Number::StaleNotice(read) => return self.pending_reads.note_stale_answer(read, from),
+            Number::Ordinary(_) | Number::Touches(_) => {}
         }
         let read = self.pending_reads.get(request);
         let asked_for =

@@ -6,6 +6,7 @@ use super::Node;
 use crate::cluster::Absence;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
+use crate::numbers::Number;
 use crate::repair::{RepairAction, RoundStep, answer_root, shared_root};
 use crate::store::{ApplyOutcome, Digest};
 use crate::users::ends_refresh_token;
@@ -178,6 +179,9 @@ impl Node {
         supply: Supply,
         now: Time,
     ) {
+        if let Number::Barrier(sent) = Number::of_request(request) {
+            return self.lanes.handle_answer(from, Lane::Bulk, sent);
+        }
         let Supply { deltas, absent, deferred } = &supply;
         if deltas.len() + absent.len() + deferred.len() > NEED_KEYS_MAX {
             return self.report_violation(from, Violation::LimitExceeded);

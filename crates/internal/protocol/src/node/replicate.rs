@@ -7,7 +7,7 @@ use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
 use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
 use crate::store::ApplyOutcome;
-use crate::touches::is_touch_batch;
+use crate::numbers::Number;
 use crate::violation::Violation;
 
 impl Node {
@@ -89,7 +89,7 @@ impl Node {
         if !tombstones.all(|delta| self.accepts_delta(from, &delta, now)) {
             return;
         }
-        if is_touch_batch(batch) {
+        if let Number::Touches(_) = Number::of_batch(batch) {
             return self.handle_touch_ack(from, batch, &refused, now);
         }
         let mut keys: Vec<SessionKey> = refused.iter().map(|(key, _)| *key).collect();
