@@ -8,12 +8,14 @@ use parking_lot::Mutex;
 use rustix::thread::{CpuSet, sched_getaffinity};
 
 use crate::excuses::EXCUSED;
+use crate::means::{self, Figure};
 use crate::run::{Run, pin_to};
 
 /// The end of a run.
 pub(crate) struct Outcome {
     pub(crate) violation: Option<String>,
     excuses: BTreeSet<String>,
+    figures: Vec<Figure>,
     simulated_s: f64,
     processor_s: f64,
 }
@@ -44,7 +46,7 @@ pub(crate) fn run_all(runs: Vec<Run>) -> Result<()> {
         simulated_s / processor_s
     );
     ensure!(violations == 0, "{violations} runs have found a violation");
-    Ok(())
+    means::check(outcomes.iter().flat_map(|outcome| &outcome.figures))
 }
 
 pub(crate) fn in_own_process(run: Run) -> Result<Outcome> {
@@ -62,6 +64,7 @@ pub(crate) fn in_own_process(run: Run) -> Result<Outcome> {
     Ok(Outcome {
         violation: (!output.status.success()).then_some(error),
         excuses: excuses.map(str::to_owned).collect(),
+        figures: printed.lines().filter_map(Figure::parse).collect(),
         simulated_s: times.next().unwrap_or_default(),
         processor_s: times.next().unwrap_or_default(),
     })

@@ -38,6 +38,7 @@ mod crowd;
 mod deployments;
 mod excuses;
 mod key_storm;
+mod means;
 mod misconfigurations;
 mod mutants;
 mod name_server;

@@ -12,6 +12,7 @@ use test_support::client::Client;
 use crate::choices::{SECOND, in_turn, up_to};
 use crate::cluster::{Cluster, End, Mode};
 use crate::crowd::{Balancer, Report, Routing, Traffic};
+use crate::means::print_figure;
 use crate::network::both_ways;
 use crate::stories::{self, LONG, RETURN_WITHIN, TRAFFIC, form, oldest};
 use crate::withdrawals::{self, OUTAGE_MAX, WITHDRAWN};
@@ -31,8 +32,15 @@ pub(super) fn one_of_three(cluster: &Cluster) -> Result<()> {
     check_losses(&cut_off(cluster, 1, 3, TRAFFIC)?, 5, 4)
 }
 
+/// In `primary-backup`, half of the failures depend on who has signed in on the node that is cut off.
 pub(super) fn only_logins_write(cluster: &Cluster) -> Result<()> {
-    check_losses(&cut_off(cluster, 1, 3, Traffic { write_percent: 0, ..TRAFFIC })?, 5, 4)
+    let report = cut_off(cluster, 1, 3, Traffic { write_percent: 0, ..TRAFFIC })?;
+    if cluster.mode == Mode::AllToAll {
+        return check_losses(&report, 5, 4);
+    }
+    let percent = 100.0 * report.failed as f64 / report.requests as f64;
+    print_figure("% of the requests fail in split-logins", percent, 4.0);
+    check_losses(&report, 5, 8)
 }
 
 pub(super) fn without_health_checks(cluster: &Cluster) -> Result<()> {
