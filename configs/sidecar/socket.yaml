@@ -1,12 +1,12 @@
-# Two instances of an application in any language, each with its own node. The session store of
+# Three instances of an application in any language, each with its own node. The session store of
 # each is the Unix socket /run/replica/resp.sock. Any container can restart without the others.
 #
 #   echo "REPLICA_SECRET=$(openssl rand -hex 32)" > .env    # keep it out of git
 #   printf 'NODE_IMAGE=replica-node:1\nAPP_IMAGE=my-app\nAPP_GROUP=33\n' >> .env
 #   docker compose -f socket.yaml up -d
 #
-# Your balancer finds the applications at app1 and app2, and checks /health at node1:7001 and
-# node2:7001.
+# Your balancer finds the applications at app1 to app3, and checks /health at port 7001 of node1 to
+# node3. With only two, a network split would sign users out.
 
 x-node: &node
   image: "${NODE_IMAGE:?set it to the image of replica-node}"
@@ -15,7 +15,7 @@ x-node: &node
   environment:
     REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
     # On a network that projects share, the name of a service lists the containers of all of them.
-    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-node1,${COMPOSE_PROJECT_NAME:-app}-node2"
+    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-node1,${COMPOSE_PROJECT_NAME:-app}-node2,${COMPOSE_PROJECT_NAME:-app}-node3"
     REPLICA__RESP__LISTEN: "unix:/run/replica/resp.sock"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
     # A new image or setting stops all nodes at once, so without this it would sign everybody out.
@@ -48,11 +48,18 @@ services:
     <<: *node
     volumes: ["socket2:/run/replica", "sessions2:/var/lib/sessions"]
     networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node2"]}}
+  node3:
+    <<: *node
+    volumes: ["socket3:/run/replica", "sessions3:/var/lib/sessions"]
+    networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-node3"]}}
   app1: {<<: *app, volumes: ["socket1:/run/replica"], depends_on: [node1]}
   app2: {<<: *app, volumes: ["socket2:/run/replica"], depends_on: [node2]}
+  app3: {<<: *app, volumes: ["socket3:/run/replica"], depends_on: [node3]}
 
 volumes:
   socket1: *socket
   socket2: *socket
+  socket3: *socket
   sessions1:
   sessions2:
+  sessions3:

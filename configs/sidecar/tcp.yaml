@@ -4,7 +4,7 @@
 #   printf 'NODE_IMAGE=replica-node:1\nAPP_IMAGE=my-app\n' >> .env
 #   docker compose -f tcp.yaml up -d
 #
-# Your balancer finds the applications at pod1 and pod2, and checks /health at their port 7001.
+# Your balancer finds the applications at pod1 to pod3, and checks /health at their port 7001.
 #
 # A container loses its network when the owner of that network restarts. So the owner is neither the
 # node nor the application, but an idle container, as in a pod of Kubernetes. If you restart a pod,
@@ -25,7 +25,7 @@ x-node: &node
   environment:
     REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the secret of the running nodes, or for a new cluster to the output of: openssl rand -hex 32}"
     # On a network that projects share, the name of a service lists the containers of all of them.
-    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-pod1,${COMPOSE_PROJECT_NAME:-app}-pod2"
+    REPLICA__CLUSTER__SEEDS: "${COMPOSE_PROJECT_NAME:-app}-pod1,${COMPOSE_PROJECT_NAME:-app}-pod2,${COMPOSE_PROJECT_NAME:-app}-pod3"
     REPLICA__RESP__LISTEN: "127.0.0.1:6379"
     REPLICA__APP__HTTP: "0.0.0.0:7001"
     # A new image or setting stops all nodes at once, so without this it would sign everybody out.
@@ -49,11 +49,15 @@ services:
   # `ports` and `networks` belong here.
   pod1: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod1"]}}}
   pod2: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod2"]}}}
+  pod3: {<<: *pod, networks: {default: {aliases: ["${COMPOSE_PROJECT_NAME:-app}-pod3"]}}}
   node1: {<<: *node, network_mode: "service:pod1", volumes: ["sessions1:/var/lib/sessions"]}
   node2: {<<: *node, network_mode: "service:pod2", volumes: ["sessions2:/var/lib/sessions"]}
+  node3: {<<: *node, network_mode: "service:pod3", volumes: ["sessions3:/var/lib/sessions"]}
   app1: {<<: *app, network_mode: "service:pod1", depends_on: [node1]}
   app2: {<<: *app, network_mode: "service:pod2", depends_on: [node2]}
+  app3: {<<: *app, network_mode: "service:pod3", depends_on: [node3]}
 
 volumes:
   sessions1:
   sessions2:
+  sessions3:

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -72,8 +72,10 @@ impl fmt::Display for Mode {
 /// Why a running node misses the writes of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    Split,
-    Pause,
+    /// Two sides serve, and neither outnumbers the other.
+    Halves,
+    /// The node pauses, or is cut off from a larger side.
+    Minority,
 }
 
 /// How a process ends.
@@ -131,7 +133,7 @@ pub(crate) struct Cluster {
     hosts: Mutex<BTreeMap<usize, Host>>,
     /// When a node has ended without a chance to hand its data to all others.
     losses: Mutex<Vec<(Instant, usize)>>,
-    isolation: OnceLock<(Isolation, Instant)>,
+    isolations: Mutex<Vec<(Isolation, Instant)>>,
     site: Mutex<Site>,
 }
 
@@ -148,7 +150,7 @@ impl Cluster {
             settings: Mutex::default(),
             hosts: Mutex::default(),
             losses: Mutex::default(),
-            isolation: OnceLock::new(),
+            isolations: Mutex::default(),
             site: Mutex::default(),
         };
         cluster.set("cluster.secret", SECRET);
@@ -211,10 +213,6 @@ impl Cluster {
     /// Call it before the first start.
     pub(crate) fn set_site(&self, site: Site) {
         *self.site.lock() = site;
-        if site == Site::RefusingPort {
-            self.set("cluster.without_majority", "refuse");
-            self.set("cluster.expect", 3);
-        }
     }
 
     pub(crate) fn site(&self) -> Site {
@@ -341,14 +339,14 @@ impl Cluster {
         self.losses.lock().push((Instant::now(), node));
     }
 
-    /// From now on, some node serves without the latest writes of the others.
+    /// From now on, some node runs without the latest writes of the others.
     pub(crate) fn note_isolation(&self, isolation: Isolation) {
-        self.isolation.get_or_init(|| (isolation, Instant::now()));
+        self.isolations.lock().push((isolation, Instant::now()));
     }
 
-    /// The first one, and when it has begun.
-    pub(crate) fn isolation(&self) -> Option<(Isolation, Instant)> {
-        self.isolation.get().copied()
+    /// Each one, and when it has begun.
+    pub(crate) fn isolations(&self) -> Vec<(Isolation, Instant)> {
+        self.isolations.lock().clone()
     }
 
     /// The nodes that have crashed since that time, or have stopped during a cut.

@@ -11,6 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStrea
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
+use crate::cluster::Cluster;
+
 /// What a socket holds in each direction.
 const SOCKET_BYTES: usize = 1 << 20;
 
@@ -93,6 +95,20 @@ impl Port {
         };
         tokio::try_join!(write, read).map(drop)
     }
+}
+
+/// The answer of a node to one request, even if it is an error.
+pub(crate) fn send_one(cluster: &Cluster, node: usize, commands: &str) -> Result<Reply> {
+    let commands = commands.to_owned();
+    cluster.call(node, async |app| {
+        let mut reply = Reply::Null;
+        let keep = |_: &Request, answer: Answer| {
+            reply = answer.reply;
+            Ok(())
+        };
+        app.port().exchange(&[Request { at: Instant::now(), commands }], keep).await?;
+        Ok(reply)
+    })?
 }
 
 pub(crate) fn has_error(reply: &Reply) -> bool {

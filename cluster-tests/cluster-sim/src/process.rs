@@ -31,8 +31,6 @@ pub(crate) enum Site {
     Library,
     /// An application on the Redis port.
     Port,
-    /// The same on three nodes with `cluster.without_majority = "refuse"`.
-    RefusingPort,
 }
 
 /// What a call finds in the process.
@@ -162,9 +160,7 @@ impl Process {
         };
         app.router = match site {
             Site::Library => service::plain_routes(&replica).merge(pages::routes(&replica)),
-            Site::Port | Site::RefusingPort => {
-                port_pages::routes(app.port()).merge(replica.health_routes())
-            }
+            Site::Port => port_pages::routes(app.port()).merge(replica.health_routes()),
         };
         let mut drained = pin!(replica.drain_on(async move { self.sigterm.notified().await }));
         let mut failed = pin!(replica.failed());

@@ -22,6 +22,9 @@ pub(crate) const RETURN_WITHIN: Duration = Duration::from_secs(120);
 /// The nodes give each other up, and a withdrawn node returns once and outlasts its probation.
 pub(crate) const LONG: Duration = Duration::from_secs(180);
 
+/// A story repeats a short fault this often.
+const SHORT_FAULTS: usize = 6;
+
 /// A rollout goes on once a new node has been ready for this long.
 const MIN_READY: Duration = Duration::from_secs(20);
 
@@ -135,8 +138,8 @@ pub(crate) fn two_of_three_vanish(
         sleep(gap);
         cluster.end(&nodes[1..2], End::PowerLoss)?;
         sleep(length);
-        // The audit needs a majority.
-        if cluster.site() == Site::RefusingPort {
+        // The audit needs a node that has not withdrawn.
+        if cluster.site() == Site::Port {
             cluster.start(nodes[0])?;
             cluster.start(nodes[1])?;
         }
@@ -147,9 +150,39 @@ pub(crate) fn two_of_three_vanish(
 pub(crate) fn one_of_three_hangs(cluster: &Cluster, length: Duration) -> Result<Report> {
     let node = form(cluster, 3)?[0];
     with_crowd(cluster, TRAFFIC, |_| {
-        cluster.note_isolation(Isolation::Pause);
+        cluster.note_isolation(Isolation::Minority);
         cluster.process(node)?.machine.pause(length);
         sleep(15 * SECOND);
+        Ok(())
+    })
+}
+
+/// One of three nodes after another stands still for 0.3 to 1.2 s.
+pub(crate) fn short_stalls(cluster: &Cluster) -> Result<Report> {
+    repeat_fault(cluster, |node| {
+        cluster.process(node)?.machine.pause(Duration::from_millis(fastrand::u64(300..=1_200)));
+        Ok(())
+    })
+}
+
+/// One of three nodes after another loses its link for 0.4 to 5 s.
+pub(crate) fn short_cuts(cluster: &Cluster) -> Result<Report> {
+    repeat_fault(cluster, |node| {
+        cluster.partition(&[node]);
+        sleep(Duration::from_millis(fastrand::u64(400..=5_000)));
+        cluster.partition(&[]);
+        Ok(())
+    })
+}
+
+fn repeat_fault(cluster: &Cluster, fault: impl Fn(usize) -> Result<()>) -> Result<Report> {
+    let nodes = form(cluster, 3)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        for node in nodes.into_iter().cycle().take(SHORT_FAULTS) {
+            cluster.note_isolation(Isolation::Minority);
+            fault(node)?;
+            sleep(LONG / SHORT_FAULTS as u32);
+        }
         Ok(())
     })
 }
@@ -162,7 +195,8 @@ pub(crate) fn cut_off(
     length: Duration,
 ) -> Result<Report> {
     with_crowd(cluster, traffic, |_| {
-        cluster.note_isolation(Isolation::Split);
+        let is_half = 2 * side.len() == cluster.running().len();
+        cluster.note_isolation(if is_half { Isolation::Halves } else { Isolation::Minority });
         cluster.partition(side);
         sleep(length);
         Ok(())
@@ -176,7 +210,7 @@ pub(crate) fn stop_behind_a_cut(cluster: &Cluster) -> Result<Report> {
     let older = oldest(cluster)?;
     with_crowd(cluster, TRAFFIC, |_| {
         let began = Instant::now();
-        cluster.note_isolation(Isolation::Split);
+        cluster.note_isolation(Isolation::Halves);
         cluster.partition(&[older]);
         cluster.end(&[older], End::Sigterm)?;
         sleep(LONG.saturating_sub(began.elapsed()));
@@ -192,7 +226,7 @@ pub(crate) fn mistyped_seed(cluster: &Cluster, count: usize) -> Result<(Report, 
     let mut replaced = 0;
     let report = with_crowd(cluster, TRAFFIC, |balancer| {
         let began = Instant::now();
-        cluster.note_isolation(Isolation::Split);
+        cluster.note_isolation(Isolation::Halves);
         cluster.set("cluster.seeds", ["mistyped.test:7001"]);
         cluster.start(count)?;
         while began.elapsed() < LONG {

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use replica::{
-    Ack, CommitError, EndReason, Error, IdPrefix, OpenError, Replica, Result, Session,
-    SessionHandle, SessionId, UserName,
+    Ack, CommitError, EndReason, Error, IdPrefix, Replica, Result, Session, SessionHandle,
+    SessionId, UserName,
 };
 use time::OffsetDateTime;
 
@@ -137,6 +137,7 @@ impl ReplicaStore {
     /// See the example of [`ReplicaStore`].
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
+        replica.serve_without_tokens();
         Self {
             replica: replica.clone(),
             user_entry: None,
@@ -425,10 +426,6 @@ impl ReplicaStore {
         observe(|request| request.has_looked_up = true);
         let session = self.replica.open(id.clone(), None).await?;
         let Some(expiry) = expiry_of(&session)? else {
-            // The majority may have moved the expiry. tower-sessions would remove the cookie.
-            if session.exists() && self.replica.is_minority(&id) {
-                return Err(OpenError::Unavailable.into());
-            }
             note_if_deleted_elsewhere(&session, &id);
             // This request may be a logout, which the libraries pass on only for a loaded session.
             if !session.exists() && session.ended().is_none() && self.replica.lacks_logs() {
@@ -480,7 +477,7 @@ impl ReplicaStore {
         });
         // The libraries change an id by deleting it first. A node that has withdrawn would carry that
         // out, and then refuse the new session.
-        if session.exists() && self.replica.is_minority(&id) {
+        if self.replica.is_withdrawn() {
             return Err(CommitError::Unavailable.into());
         }
         session.sign_out();

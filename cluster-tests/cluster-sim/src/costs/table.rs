@@ -21,19 +21,16 @@ pub(super) struct Column {
 }
 
 #[rustfmt::skip]
-pub(super) const COLUMNS: [Column; 4] = [
+pub(super) const COLUMNS: [Column; 3] = [
     Column { name: "all-to-all", title: "library, `all-to-all`", site: Site::Library, mode: Mode::AllToAll },
     Column { name: "primary-backup", title: "library, `primary-backup`", site: Site::Library, mode: Mode::PrimaryBackup },
     Column { name: "port", title: "Redis port", site: Site::Port, mode: Mode::AllToAll },
-    Column { name: "port-refuse", title: "Redis port, `\"refuse\"`", site: Site::RefusingPort, mode: Mode::AllToAll },
 ];
 
 pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) group: &'static str,
     pub(super) title: &'static str,
-    /// `"refuse"` needs three nodes at least.
-    has_two_nodes: bool,
     pub(super) tell: fn(&Cluster) -> Result<Report>,
 }
 
@@ -42,124 +39,119 @@ const MACHINES: &str = "Machines";
 const CUT_OFF: &str = "One of three is cut off";
 const TWO_NODES: &str = "Two nodes";
 
-pub(super) const ROWS: [Row; 17] = [
+pub(super) const ROWS: [Row; 19] = [
     Row {
         name: "deploy",
         group: ROUTINE,
         title: "a rolling deploy",
-        has_two_nodes: false,
         tell: |cluster| free_of_cost(stories::rolling_deploy(cluster, Routing::Healthy)?),
     },
     Row {
         name: "deploy-alb",
         group: ROUTINE,
         title: "the same behind an ALB",
-        has_two_nodes: false,
         tell: |cluster| free_of_cost(stories::rolling_deploy(cluster, Routing::Alb)?),
     },
     Row {
         name: "scale-in",
         group: ROUTINE,
         title: "five nodes become two",
-        has_two_nodes: true,
         tell: |cluster| free_of_cost(stories::five_become_two(cluster)?),
     },
     Row {
         name: "full-stop",
         group: ROUTINE,
         title: "all restart at once, with persistence",
-        has_two_nodes: false,
         tell: stories::full_stop,
     },
     Row {
         name: "crash",
         group: MACHINES,
         title: "one of three crashes and returns",
-        has_two_nodes: false,
         tell: |cluster| stories::crash_and_return(cluster, 3, Routing::Healthy),
     },
     Row {
         name: "crash-alb",
         group: MACHINES,
         title: "the same behind an ALB",
-        has_two_nodes: false,
         tell: |cluster| stories::crash_and_return(cluster, 3, Routing::Alb),
     },
     Row {
         name: "two-down",
         group: MACHINES,
         title: "two of three crash and stay down",
-        has_two_nodes: false,
         tell: |cluster| stories::two_of_three_vanish(cluster, Duration::ZERO, LONG),
+    },
+    Row {
+        name: "stalls",
+        group: MACHINES,
+        title: "one stalls for 0.3 to 1.2 s, six times",
+        tell: stories::short_stalls,
     },
     Row {
         name: "short-hang",
         group: MACHINES,
         title: "one hangs for 30 s",
-        has_two_nodes: false,
         tell: |cluster| stories::one_of_three_hangs(cluster, 30 * SECOND),
     },
     Row {
         name: "long-hang",
         group: MACHINES,
         title: "one hangs for minutes",
-        has_two_nodes: false,
         tell: |cluster| stories::one_of_three_hangs(cluster, LONG),
+    },
+    Row {
+        name: "cut-short",
+        group: CUT_OFF,
+        title: "for 0.4 to 5 s, six times",
+        tell: stories::short_cuts,
     },
     Row {
         name: "cut-haproxy",
         group: CUT_OFF,
         title: "behind HAProxy's checks",
-        has_two_nodes: false,
         tell: |cluster| cut_one_off(cluster, 3, Routing::Healthy, LONG),
     },
     Row {
         name: "cut-alb",
         group: CUT_OFF,
         title: "behind an ALB's checks, for 7 minutes",
-        has_two_nodes: false,
         tell: |cluster| cut_one_off(cluster, 3, Routing::Alb, ALB_CYCLE),
     },
     Row {
         name: "cut-unchecked",
         group: CUT_OFF,
         title: "without checks",
-        has_two_nodes: false,
         tell: |cluster| cut_one_off(cluster, 3, Routing::Unchecked, LONG),
     },
     Row {
         name: "cut-sticky",
         group: CUT_OFF,
         title: "behind sticky routing",
-        has_two_nodes: false,
         tell: |cluster| cut_one_off(cluster, 3, Routing::Sticky, LONG),
     },
     Row {
         name: "two-crash",
         group: TWO_NODES,
         title: "one crashes",
-        has_two_nodes: true,
         tell: |cluster| stories::crash_and_return(cluster, 2, Routing::Healthy),
     },
     Row {
         name: "two-cut",
         group: TWO_NODES,
         title: "they are cut apart",
-        has_two_nodes: true,
         tell: |cluster| cut_one_off(cluster, 2, Routing::Healthy, LONG),
     },
     Row {
         name: "two-stop",
         group: TWO_NODES,
         title: "one stops while it is cut off",
-        has_two_nodes: true,
         tell: stories::stop_behind_a_cut,
     },
     Row {
         name: "mistyped-seed",
         group: "A slip",
         title: "a rollout with a mistyped seed",
-        has_two_nodes: false,
         tell: |cluster| Ok(stories::mistyped_seed(cluster, 3)?.0),
     },
 ];
@@ -172,14 +164,12 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// All whose settings allow their story, row by row.
+    /// Row by row.
     pub(super) fn all() -> Vec<Self> {
         let mut cells = Vec::new();
         for row in &ROWS {
             for column in &COLUMNS {
-                if !(row.has_two_nodes && column.site == Site::RefusingPort) {
-                    cells.push(Self { row, column });
-                }
+                cells.push(Self { row, column });
             }
         }
         cells

@@ -21,9 +21,6 @@ use crate::withdrawals::WITHDRAWN;
 /// their probation (promise P1).
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(120 + 60);
 
-/// With `"refuse"`, the smaller side fails writes from about 5 s into a split.
-const REFUSES_WITHIN: Duration = Duration::from_secs(6);
-
 /// What the browsers and the balancer have seen.
 #[must_use = "audit them after the repair"]
 pub(crate) struct Visits {
@@ -47,7 +44,7 @@ pub(crate) struct Report {
     pub(crate) logouts: usize,
     /// A copy of their cookies opens a session.
     pub(crate) undone_logouts: usize,
-    /// The lost writes and undone logouts that no promise excuses.
+    /// The sign-outs, lost writes and undone logouts that no promise excuses.
     pub(crate) broken_promises: Vec<String>,
     /// The nodes whose `/health` has ever said that they have withdrawn.
     pub(crate) withdrawn: BTreeSet<usize>,
@@ -109,6 +106,16 @@ impl Audit<'_> {
         if !matches!(browser.stage, Stage::SigningIn) {
             self.report.users += 1;
             self.report.disrupted += usize::from(browser.was_disrupted);
+        }
+        let has_halves = self.cluster.isolations().iter().any(|(it, _)| *it == Isolation::Halves);
+        let has_kept_copy =
+            browser.login.as_ref().is_some_and(|it| !self.may_have_lost_all_copies(it));
+        if browser.was_signed_out
+            && self.cluster.site() == Site::Port
+            && !has_halves
+            && has_kept_copy
+        {
+            self.report.broken_promises.push(format!("browser{}: is signed out", browser.user));
         }
         match &browser.stage {
             Stage::SigningIn => Ok(()),
@@ -176,24 +183,16 @@ impl Audit<'_> {
         self.may_have_lost_all_copies(exchange) || self.may_meet_stale_read(exchange)
     }
 
-    /// The port has no version token. So in a split, its application can read an old value and write
-    /// that back, or miss the key that a logout must delete. As with Redis, so can a request that has
-    /// read its key before a pause.
+    /// The port has no version token. So while two halves serve, its application can read an old
+    /// value and write that back, or miss the key that a logout must delete. As with Redis, so can a
+    /// request that has read its key before a fault.
     fn may_meet_stale_read(&self, exchange: &Exchange) -> bool {
-        let Some((isolation, since)) = self.cluster.isolation() else { return false };
-        if exchange.sent >= self.repaired {
+        if self.cluster.site() == Site::Library || exchange.sent >= self.repaired {
             return false;
         }
-        match (self.cluster.site(), isolation) {
-            (Site::Library, _) => false,
-            (Site::Port | Site::RefusingPort, Isolation::Pause) => {
-                exchange.sent <= since && exchange.answered >= since
-            }
-            (Site::Port, Isolation::Split) => exchange.answered >= since,
-            (Site::RefusingPort, Isolation::Split) => {
-                exchange.answered >= since && exchange.sent < since + REFUSES_WITHIN
-            }
-        }
+        self.cluster.isolations().into_iter().any(|(isolation, since)| {
+            exchange.answered >= since && (isolation == Isolation::Halves || exchange.sent <= since)
+        })
     }
 
     /// True if more nodes have lost their data since this write or logout than have acknowledged it.
@@ -201,7 +200,7 @@ impl Audit<'_> {
         let acks = match self.cluster.site() {
             Site::Library => exchange.response.ack().unwrap_or_default().0,
             // The port reports none, but waits for the other nodes.
-            Site::Port | Site::RefusingPort => 1,
+            Site::Port => 1,
         };
         let mut lost = self.cluster.nodes_lost_since(exchange.sent);
         lost.retain(|node| exchange.side.contains(node));

@@ -85,7 +85,7 @@ impl Excuses {
         let Some(Disruption { fault, node, began, ended, .. }) = self.disruption else {
             return false;
         };
-        // Even a read that has begun before the pause asks again before it calls a key absent (rule N6).
+        // Even a read that has begun before the pause asks again before it calls a key absent (rule N7).
         let is_noticed =
             fault == Fault::Pause && read.node == node && ended - began >= NOTICED_PAUSE;
         self.may_miss(read, creation) && !(is_noticed && self.end_of(creation) < ended)

@@ -73,7 +73,7 @@ pub(super) fn without_copy(cluster: &Cluster) -> Result<()> {
     }
     check_rate(cluster, Traffic::Script, 300, 30 * MILLISECOND)?;
     // A forwarded write waits for its owner, and the next owner then waits for its backup.
-    check_crashes(cluster, Traffic::Expirations, 3 * SECOND / 2)
+    check_crashes(cluster, Traffic::Expirations, 9 * SECOND / 4)
 }
 
 /// One direction is slow, so the end of a lease could overtake its edits by way of the third node.
@@ -144,7 +144,7 @@ pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);
     cluster.form(NODES)?;
     let traffic = in_turn(cluster, &[Traffic::Expirations, Traffic::Transaction]);
-    check_crashes(cluster, traffic, SECOND / 2)
+    check_crashes(cluster, traffic, 3 * SECOND / 2)
 }
 
 /// A node crashes, perhaps with the lease. The other nodes do not wait until the lease expires.

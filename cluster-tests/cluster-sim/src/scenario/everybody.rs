@@ -178,10 +178,12 @@ fn renew(cluster: &Cluster, id: SessionId) -> Result<Option<SessionId>> {
 /// The node beyond the cut has sessions that no other node knows. The command comes before its
 /// removal, after it, or when the others have stopped waiting for it.
 pub(super) fn during_a_cut(cluster: &Cluster) -> Result<()> {
+    let wait = in_turn(cluster, &[SECOND / 10, 2 * RETURN_WITHIN, 20 * SECOND]);
+    // By default, the port of the node beyond the cut takes no keys.
+    cluster.set("cluster.withdraw_when_split", wait <= RETURN_WITHIN);
     cluster.form(3)?;
     let mut crowd = Crowd::arrive(cluster, 0)?;
     cluster.partition(&[2]);
-    let wait = in_turn(cluster, &[SECOND / 10, 2 * RETURN_WITHIN, 20 * SECOND]);
     sleep(wait);
     let mut beyond = if wait > RETURN_WITHIN { Some(Crowd::arrive(cluster, 2)?) } else { None };
     sleep(SECOND);
@@ -197,6 +199,7 @@ pub(super) fn during_a_cut(cluster: &Cluster) -> Result<()> {
 /// A node is down during the command, and its log has sessions that no other node knows. It returns
 /// to the running nodes, or after they have stopped too.
 pub(super) fn node_returns_with_its_log(cluster: &Cluster) -> Result<()> {
+    cluster.set("cluster.withdraw_when_split", false);
     cluster.keep_logs();
     cluster.form(3)?;
     let mut crowd = Crowd::arrive(cluster, 0)?;

@@ -8,11 +8,13 @@ use anyhow::{Result, ensure};
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 use test_support::program::node_name;
+use test_support::wait::wait_for_within;
 
-use crate::choices::{SECOND, one_of, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::port::{Answer, Request};
 use crate::users::Users;
+use crate::warnings;
 
 /// A node that loses most peers at once suspects them after 4 s (rule D1). It refuses writes a
 /// second later.
@@ -24,9 +26,6 @@ pub(super) fn form(cluster: &Cluster, nodes: usize) -> Result<Vec<usize>> {
     cluster.set("cluster.expect", nodes);
     if fastrand::bool() {
         cluster.set_seeds(0..nodes);
-    }
-    if fastrand::bool() {
-        cluster.set("node.data_dir", ".");
     }
     cluster.form(nodes)?;
     Ok(shuffled(0..nodes))
@@ -110,8 +109,10 @@ const KEYS: usize = 8;
 /// Each step of the sweep meets several of this many keys.
 const SWEPT_KEYS: usize = 1_000;
 
-/// Commands for keys that the majority has created or prolonged during a cut. `#` is a number.
-const NEED_THE_MAJORITY: [&str; 14] = [
+/// Commands for keys that the majority may have changed during a cut. `#` is a number.
+const NEED_THE_MAJORITY: [&str; 16] = [
+    "GET old#",
+    "SMEMBERS set#",
     "GET new#",
     "GET prolonged#",
     "EXISTS new#",
@@ -156,11 +157,6 @@ pub(super) fn reads_without_a_token(cluster: &Cluster) -> Result<()> {
             let Answer { reply, time } = send(cluster, here, command, number)?;
             let fails_at_once = reply.is_error("LOADING") && time < SECOND / 10;
             ensure!(fails_at_once, "a minority answers {command} with {reply} after {time:?}");
-        }
-        for (command, value) in [("GET old#", "1"), ("SMEMBERS set#", "[a]")] {
-            let reply = send(cluster, here, command, number)?.reply;
-            let is_elsewhere = cluster.mode == Mode::PrimaryBackup && reply.is_error("LOADING");
-            ensure!(reply.to_string() == value || is_elsewhere, "{command} gets {reply}");
         }
     }
     let status = cluster.get(&mut Client::new(), here, "/count")?.status;
@@ -277,4 +273,69 @@ pub(super) fn crash_and_return(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)?;
     expect_no_effect(cluster, &mut user)?;
     users.check(cluster)
+}
+
+/// In each story, two of three nodes run in the end. They serve without an operator.
+pub(super) fn heals(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    let mut nodes = form(cluster, 3)?;
+    match in_turn(cluster, &["voter dies", "one after another", "no names"]) {
+        "voter dies" => {
+            let leader = cluster.leader()?;
+            nodes.sort_by_key(|node| *node == leader);
+            cluster.end(&nodes[1..], End::PowerLoss)?;
+            sleep(up_to(RETURN_WITHIN));
+            cluster.start(nodes[1])?;
+        }
+        "one after another" => {
+            for &node in &nodes {
+                cluster.end(&[node], End::Sigterm)?;
+            }
+            nodes[..2].iter().try_for_each(|node| cluster.start(*node))?;
+        }
+        _ => {
+            for &node in &nodes[1..] {
+                cluster.end(&[node], End::Sigkill)?;
+                cluster.host(node, |host| host.renames += 1);
+            }
+            sleep(up_to(RETURN_WITHIN));
+            cluster.start(nodes[1])?;
+        }
+    }
+    nodes[..2].iter().try_for_each(|node| await_login(cluster, *node))
+}
+
+/// The nodes that have left no longer count, also for a node that starts later.
+pub(super) fn six_become_three(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 6)?;
+    let (staying, leaving) = nodes.split_at(3);
+    let users = Users::signed_in(cluster, 20)?;
+    cluster.end(leaving, End::Sigterm)?;
+    for &node in staying {
+        cluster.end(&[node], End::Sigterm)?;
+        cluster.start(node)?;
+        await_login(cluster, node)?;
+    }
+    sleep(REFUSES_WITHIN);
+    users.check(cluster)?;
+    ensure!(!warnings::take().contains("refuses writes"), "a node has refused writes");
+    let user = sign_in(cluster)?;
+    cluster.partition(&staying[..1]);
+    sleep(REFUSES_WITHIN);
+    expect_refusals(cluster, &staying[..1], &user)?;
+    await_login(cluster, staying[1])
+}
+
+/// The login must still succeed once a refusal would have begun.
+fn await_login(cluster: &Cluster, node: usize) -> Result<()> {
+    let signs_in = || {
+        cluster.get(&mut Client::new(), node, "/login?user=eve").is_ok_and(|it| it.status == 200)
+    };
+    let serves = || {
+        let has_begun = cluster.is_ready(node) && signs_in();
+        sleep(REFUSES_WITHIN);
+        (has_begun && signs_in()).then_some(())
+    };
+    let what = format!("{} takes logins", node_name(node));
+    wait_for_within(&what, 2 * RETURN_WITHIN + HEALS_WITHIN, SECOND, serves)
 }

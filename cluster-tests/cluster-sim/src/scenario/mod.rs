@@ -5,6 +5,7 @@ mod brief_cuts;
 mod busy_application;
 mod busy_keys;
 mod capacity;
+mod carts;
 mod clocks;
 mod crashes;
 mod datagrams;
@@ -19,6 +20,7 @@ mod members;
 mod memory;
 mod merges;
 mod outages;
+mod outnumbered;
 mod own_writes;
 mod pauses;
 mod pipelines;
@@ -137,6 +139,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "minority-misses", run: majority::reads_without_a_token },
     Scenario { name: "minority-merges", run: majority::merge_of_two_voters },
     Scenario { name: "majority-returns", run: majority::crash_and_return },
+    Scenario { name: "majority-heals", run: majority::heals },
+    Scenario { name: "majority-shrinks", run: majority::six_become_three },
     Scenario { name: "majority-changes", run: majority_changes::with_seeds },
     Scenario { name: "majority-changes-fixed", run: majority_changes::with_fixed_members },
     Scenario { name: "eviction", run: memory::idle_sessions_go_first },
@@ -239,6 +243,13 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-logout", run: busy_keys::logouts },
     Scenario { name: "keys-suspected-owner", run: keys::suspected_owner },
     Scenario { name: "keys-survivor", run: survivor::limiter_on_new_keys },
+    Scenario { name: "keys-stall", run: carts::stalls },
+    Scenario { name: "keys-link-loss", run: carts::lost_links },
+    Scenario { name: "keys-stall-two", run: carts::last_two_stall },
+    Scenario { name: "keys-two-killed", run: carts::two_killed },
+    Scenario { name: "keys-outnumbered", run: outnumbered::returns },
+    Scenario { name: "keys-stays-in", run: outnumbered::stays },
+    Scenario { name: "keys-wait-in-bulk", run: pauses::many_waiting_reads },
     Scenario { name: "keys-cut", run: keys::delete_during_cut },
     Scenario { name: "keys-split", run: keys::split_brain },
 ];

@@ -1,5 +1,5 @@
 //! Nodes pause, and requests wait for them. None of these may get an old copy, or fail.
-// Tests rule catch-up-after-pause (N7).
+// Tests rule catch-up-after-silence (N7).
 
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -80,6 +80,31 @@ pub(super) fn stalls(cluster: &Cluster) -> Result<()> {
     let served: usize = served.into_iter().sum::<Result<_>>()?;
     tracing::info!("stalls of {ms} ms, {apart_ms} ms apart: {served} requests are served");
     cluster.await_health(HEALS_WITHIN)
+}
+
+/// A hundred connections have a thousand reads each in their sockets when a node resumes.
+pub(super) fn many_waiting_reads(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    send(cluster, 0, "PING")?;
+    // The node gets no answer for a while, so all reads wait.
+    cluster.partition(&[0]);
+    sleep(SECOND);
+    let read = |_, _: IsOver<'_>| {
+        cluster.call(0, async |app| {
+            let mut connections = tokio::task::JoinSet::new();
+            for connection in 0..100 {
+                let at = tokio::time::Instant::now();
+                let get = |key| Request { at, commands: format!("GET {connection}-{key}") };
+                connections.spawn(app.port().send((0..1_000).map(get).collect()));
+            }
+            connections.join_all().await.into_iter().try_for_each(|answers| answers.map(drop))
+        })?
+    };
+    let (mut answers, ()) = in_background(1, read, || {
+        sleep(SECOND / 2);
+        cluster.partition(&[]);
+    });
+    answers.remove(0)
 }
 
 fn read_after_pause(

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const INSTANCES: [&str; 4] = ["node1", "node2", "app1", "app2"];
+const INSTANCES: [&str; 6] = ["node1", "node2", "node3", "app1", "app2", "app3"];
 
 /// The user and the group of the application. The node has another user.
 const APP_USER: u32 = 33;
@@ -39,9 +39,9 @@ pub(super) struct Recipe {
     /// Arguments of `redis-cli`, with `+` between them.
     store: &'static str,
     /// The hosts at which the balancer finds the applications.
-    applications: [&'static str; 2],
+    applications: [&'static str; 3],
     /// The same for `/health`.
-    nodes: [&'static str; 2],
+    nodes: [&'static str; 3],
     /// Services besides applications and nodes.
     pods: &'static [&'static str],
 }
@@ -49,17 +49,17 @@ pub(super) struct Recipe {
 pub(super) const SOCKET: Recipe = Recipe {
     file: "sidecar/socket.yaml",
     store: "-s+/run/replica/resp.sock",
-    applications: ["app1", "app2"],
-    nodes: ["node1", "node2"],
+    applications: ["app1", "app2", "app3"],
+    nodes: ["node1", "node2", "node3"],
     pods: &[],
 };
 
 pub(super) const TCP: Recipe = Recipe {
     file: "sidecar/tcp.yaml",
     store: "-h+127.0.0.1+-p+6379",
-    applications: ["pod1", "pod2"],
-    nodes: ["pod1", "pod2"],
-    pods: &["pod1", "pod2"],
+    applications: ["pod1", "pod2", "pod3"],
+    nodes: ["pod1", "pod2", "pod3"],
+    pods: &["pod1", "pod2", "pod3"],
 };
 
 /// A user's folder with the recipe, and its containers.
@@ -144,11 +144,11 @@ impl Project<'_> {
             services[service] = labelled.clone();
             services[service]["container_name"] = json!(self.scope.name_of(service));
         }
-        for app in ["app1", "app2", "client"] {
+        for app in ["app1", "app2", "app3", "client"] {
             // As process 1, the web server would ignore SIGTERM.
             services[app]["init"] = json!(true);
         }
-        for node in ["node1", "node2"] {
+        for node in ["node1", "node2", "node3"] {
             services[node]["environment"] =
                 json!({"REPLICA__REPLICATION__MODE": mode, "REPLICA__NODE__DRAIN_GRACE": "0s"});
         }
@@ -206,7 +206,7 @@ impl Project<'_> {
             .with_context(|| format!("{command:?} returned {output:?}"))
     }
 
-    /// Stores a new session through each application, and reads all sessions through both.
+    /// Stores a new session through each application, and reads all sessions through each.
     fn check_sessions(&self, sessions: &mut Vec<String>) -> Result<()> {
         self.wait_until_serving()?;
         for application in self.recipe.applications {

@@ -4,6 +4,7 @@
 // A failure in a helper fails the test.
 #![allow(clippy::unwrap_used)]
 
+mod carts;
 mod certificates;
 mod ending;
 mod forged_snapshots;

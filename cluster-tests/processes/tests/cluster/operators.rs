@@ -163,23 +163,22 @@ fn one_survivor_can_recover_the_cluster() {
     }
 }
 
-/// A minority that must refuse writes does not recover by itself, nor found a cluster after a
-/// restart.
+/// A minority that must refuse writes does so even in a cluster of its own. One command ends that
+/// on all its nodes.
 #[test]
 fn a_minority_that_refuses_writes_waits_for_the_operator() {
-    let refuse = [("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse")];
+    let refuse =
+        [("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse"), ("REPLICA__CLUSTER__EXPECT", "5")];
     let mut cluster = Cluster::start_with(&program(), 5, &refuse).unwrap();
     wait_for_voters(&cluster, 5);
-    (1..5).for_each(|node| cluster.kill(node).unwrap());
-    cluster.spawn(1).unwrap();
-    let log_in = || Client::new().get(cluster.http(0), "/login?user=ada").unwrap().status;
-    wait_until("n1 refuses writes", || log_in() == 503).unwrap();
+    cluster.kill_together(&[2, 3, 4]).unwrap();
+    let log_in =
+        || [0, 1].map(|it| Client::new().get(cluster.http(it), "/login?user=ada").unwrap().status);
+    wait_until("both refuse writes", || log_in() == [503; 2]).unwrap();
     run_for(Duration::from_millis(RECOVER_AFTER_MS * 3 / 2));
-    assert_eq!(log_in(), 503);
+    assert_eq!(log_in(), [503; 2]);
     cluster.operate(0, &["members", "recover", "--yes"]).unwrap();
-    cluster.wait_until_serving(1).unwrap();
-    cluster.wait_for_full_copies().unwrap();
-    wait_until("n1 accepts writes", || log_in() == 200).unwrap();
+    wait_until("both accept writes", || log_in() == [200; 2]).unwrap();
 }
 
 /// Cuts n3 off until it has begun a long withdrawal. Then the other two nodes die.

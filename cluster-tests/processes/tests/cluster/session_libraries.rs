@@ -4,12 +4,13 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use processes::client::{Client, CookieJar, Response};
 use processes::cluster::{Cluster, Setup, node_name};
 use processes::node_program::NodeProgram;
 use processes::process::Process;
-use processes::wait::{TIMEOUT, wait_for, wait_until};
+use processes::wait::{TIMEOUT, run_for, wait_for, wait_until};
 use rustix::process::Signal;
 use test_support::program::build_examples;
 
@@ -160,7 +161,7 @@ fn with_each_example(test: fn(&str)) {
     });
 }
 
-/// Tests rule catch-up-after-pause (N7).
+/// Tests rule catch-up-after-silence (N7).
 #[test]
 fn a_node_catches_up_after_a_pause() {
     with_each_example(|example| {
@@ -188,34 +189,49 @@ fn a_node_catches_up_after_a_pause() {
     });
 }
 
+/// Tests rule ack-level (C1).
 #[test]
-fn both_sides_of_a_split_serve_and_then_merge() {
+fn a_short_stall_loses_no_visit() {
+    with_each_example(|example| {
+        let (_cluster, [n1, _n2, n3]) = start(example, Setup::default());
+        let jar = n3.log_in();
+        for _ in 0..3 {
+            n3.process.pause().unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    run_for(Duration::from_millis(500));
+                    n3.process.signal(Signal::CONT).unwrap();
+                });
+                let count = n1.wait_for_session(&jar);
+                assert_eq!(n3.visit(&jar), Page::Visit(count + 1));
+            });
+        }
+    });
+}
+
+/// Tests rule withdraw-when-outnumbered (G14).
+#[test]
+fn a_node_that_is_cut_off_serves_nothing_old() {
     with_each_example(|example| {
         // Links that only work or are cut draw no random numbers.
         let (cluster, nodes) = start(example, Setup { proxy_seed: Some(0), ..Setup::default() });
         let [n1, _, n3] = &nodes;
         let [stays, leaves] = [n1.log_in(), n1.log_in()];
-        let stays_count = n3.wait_for_session(&stays);
-        let leaves_count = n3.wait_for_session(&leaves);
+        n3.wait_for_session(&stays);
+        n3.wait_for_session(&leaves);
 
         cluster.cut_off(2).unwrap();
-        n1.process.wait_for_line("n3 does not answer").unwrap();
-        let [of_majority, of_minority] = [n1.log_in(), n3.log_in()];
-        n3.wait_for_guest(&of_majority);
-        n1.wait_for_guest(&of_minority);
-        wait_until("both sides are ready", || nodes.iter().all(Node::is_ready)).unwrap();
-        // The smaller side sees neither these visits nor the logout.
-        wait_until("the larger side is ahead", || n1.wait_for_session(&stays) > stays_count)
-            .unwrap();
+        let count = n1.wait_for_session(&stays);
         n1.log_out(&leaves);
-        assert_eq!(n3.visit(&stays), Page::Visit(stays_count + 1));
-        assert_eq!(n3.visit(&leaves), Page::Visit(leaves_count + 1));
+        let arrives = n1.log_in();
+        for jar in [&stays, &leaves, &arrives] {
+            assert_eq!(n3.visit(jar), Page::Unavailable);
+        }
+        wait_until("only the larger side is ready", || n1.is_ready() && !n3.is_ready()).unwrap();
 
         cluster.heal_network().unwrap();
-        for node in &nodes {
-            node.wait_for_session(&of_majority);
-            node.wait_for_session(&of_minority);
-            node.wait_for_guest(&leaves);
-        }
+        assert!(n3.wait_for_session(&stays) > count);
+        n3.wait_for_session(&arrives);
+        n3.wait_for_guest(&leaves);
     });
 }

@@ -322,6 +322,7 @@ impl Cluster {
             | Event::Session(_)
             | Event::Behind(..)
             | Event::LossAccepted(_)
+            | Event::Trust(_)
             | Event::Removed => Ok(()),
         }
     }

@@ -192,6 +192,7 @@ impl Cluster {
             | Event::Behind(..)
             | Event::LossAccepted(_)
             | Event::Removed
+            | Event::Trust(_)
             | Event::Violation(..) => {
                 unreachable!("unexpected without faults: {event:?}")
             }

@@ -67,7 +67,7 @@ impl Simulation {
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
                 if present && connected {
                     process.liveness.handle_heartbeat(&name, beat, now);
-                    process.node.handle_heartbeat(Some(incarnation), now);
+                    process.node.handle_heartbeat(incarnation, now);
                 }
             }
             Arrival::View(agreed) => self.receive_view(host, &agreed)?,
@@ -172,6 +172,7 @@ impl Simulation {
                 }
                 Event::RangeRead(..) => {}
                 Event::Removed => removed = true,
+                Event::Trust(_) => {}
                 Event::Violation(peer, violation) => {
                     let detail = format!("reports a violation by {peer:?}: {violation}");
                     return Err(Violation::by(host, "false report of a violation", detail));

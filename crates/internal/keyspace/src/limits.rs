@@ -104,6 +104,10 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How often a command looks for a key that a process outside of the cluster may hold.
 pub(crate) const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A read waits for `resp.wait_max` in this many steps. A pause of the node then uses up only one of
+/// them, and the read still has time for the answers of the other owners.
+pub(crate) const WAIT_STEPS: u32 = 8;
+
 /// Life of the lease under which a node runs the scripts of one key, in milliseconds. After a crash,
 /// the lease expires within the default of `resp.wait_max`.
 pub(crate) const LEASE_MS: u64 = 3_000;

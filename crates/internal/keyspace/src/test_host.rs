@@ -8,8 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use protocol::limits::TICK_MS;
 use protocol::{
-    ClockState, Commit, CommitOutcome, Copies, Event, KeyRange, Lifecycle, MemberName, Node,
-    OpenOutcome, Options, RangePage, Ticket, View, is_past_provisional_expiry,
+    ClockState, Commit, CommitOutcome, Copies, CopyUse, Event, KeyRange, Lifecycle, MemberName,
+    Node, OpenOutcome, Options, OwnCopies, RangePage, ReasonToAsk, Ticket, View,
+    is_past_provisional_expiry,
 };
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, Incarnation, SessionHeader, SessionKey, SessionLimits, Time,
@@ -82,26 +83,10 @@ impl TestHost {
         }
     }
 
-    /// A node that has just had its first heartbeat after a pause. It has no link to its only peer.
-    pub(crate) fn after_pause() -> Self {
-        let host = Self::new();
-        host.with_node(|node, now| {
-            let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
-            view.started(&"a".into(), node.incarnation());
-            view.started(&"b".into(), Incarnation::of_start(now, 1));
-            *node = Node::new(Options::new(node.incarnation(), "a".into()), view, now);
-            node.handle_heartbeat(None, now);
-        });
-        host.advance_clock(Duration::from_secs(3));
-        host.with_node(Node::handle_tick);
-        host.with_node(|node, now| node.handle_heartbeat(None, now));
-        host
-    }
-
     /// Two owners of all keys.
     pub(crate) fn pair() -> [Self; 2] {
         let host = Self::new();
-        let now = host.local_time();
+        let now = host.cluster_time();
         let processes =
             [("a", Incarnation::of_start(now, 0)), ("b", Incarnation::of_start(now, 1))];
         let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
@@ -120,6 +105,14 @@ impl TestHost {
         [first, Self { node: b, peer: Some(a), ..host }]
     }
 
+    /// The two nodes have heard nothing of each other for a second.
+    pub(crate) fn end_silence(&self) {
+        let peer = self.peer.as_ref().unwrap().lock().incarnation();
+        self.with_node(|node, now| node.handle_heartbeat(peer, now));
+        self.advance_clock(Duration::from_secs(1));
+        self.with_node(|node, now| node.handle_heartbeat(peer, now));
+    }
+
     /// Ends a refusal for lack of a majority.
     pub(crate) fn regain_majority(&self) {
         self.with_node(|node, now| {
@@ -130,8 +123,8 @@ impl TestHost {
 
     /// Advances the clock, while the two nodes get their ticks and messages.
     pub(crate) fn run_for(&self, time: Duration) {
-        let end = self.local_time().plus(time.as_millis().try_into().unwrap());
-        while self.local_time() < end {
+        let end = self.cluster_time().plus(time.as_millis().try_into().unwrap());
+        while self.cluster_time() < end {
             self.step();
         }
     }
@@ -139,7 +132,7 @@ impl TestHost {
     /// Delivers the waiting messages of the two nodes. If there are none, both get their next tick.
     fn step(&self) {
         let peer = self.peer.as_ref().unwrap();
-        let now = self.local_time();
+        let now = self.cluster_time();
         let mut is_quiet = true;
         for (from, to) in [(&self.node, peer), (peer, &self.node)] {
             let mut from = from.lock();
@@ -165,7 +158,7 @@ impl TestHost {
         if is_quiet {
             self.advance_clock(Duration::from_millis(TICK_MS));
             self.with_node(Node::handle_tick);
-            peer.lock().handle_tick(self.local_time());
+            peer.lock().handle_tick(self.cluster_time());
         }
     }
 
@@ -198,7 +191,7 @@ impl TestHost {
     }
 
     pub(crate) fn with_node<R>(&self, call: impl FnOnce(&mut Node, Time) -> R) -> R {
-        call(&mut self.node.lock(), self.local_time())
+        call(&mut self.node.lock(), self.cluster_time())
     }
 
     /// Waits until the sweep has brought the node to a state.
@@ -234,10 +227,8 @@ impl Host for TestHost {
         }
     }
 
-    fn register(&self, _: WeakKeyspace<Self>) {}
-
-    fn local_time(&self) -> Time {
-        *self.now.lock()
+    fn register(&self, _: WeakKeyspace<Self>) {
+        self.with_node(|node, now| node.handle_needed_peers(0, now));
     }
 
     fn cluster_time(&self) -> Time {
@@ -256,12 +247,17 @@ impl Host for TestHost {
         false
     }
 
-    fn is_minority(&self, _: SessionKey) -> bool {
-        self.node.lock().is_minority()
-    }
-
-    fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
-        self.with_node(|node, _| (self.has_copies && node.serves_alone(key)).then(|| read(node)))
+    fn read_own_copies<R>(
+        &self,
+        key: SessionKey,
+        copy_use: CopyUse,
+        now: Time,
+        read: impl FnOnce(OwnCopies<'_>) -> R,
+    ) -> std::result::Result<R, ReasonToAsk> {
+        if !self.has_copies {
+            return Err(ReasonToAsk::NotOwner);
+        }
+        self.node.lock().own_copies(key, copy_use, now).map(read)
     }
 
     /// Each keyspace on this host stands for a node of its own.
@@ -275,22 +271,20 @@ impl Host for TestHost {
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
         *self.fetches.lock() += 1;
-        if self.with_node(|node, now| node.may_have_missed_sessions(range.first, now, now)) {
-            return std::future::pending().await;
-        }
         self.with_node(|node, now| {
             let must_confirm = node
                 .store()
                 .sessions_in(range.first..=range.last)
                 .any(|(_, record)| is_past_provisional_expiry(record, now));
-            let may_lack = node.expects_sessions(range.first, now);
+            let may_lack =
+                node.own_copies(range.first, CopyUse::Hint, now).is_ok_and(|it| it.may_lack());
             let may_fetch = !self.has_copies || self.peer.is_some() || must_confirm || may_lack;
             assert!(may_fetch, "this node has all copies");
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
         });
         let mut page = loop {
             if let Event::RangeRead(_, page) = self.next_event() {
-                break page.unwrap();
+                break page.ok_or(crate::KeyspaceError::NotReady)?;
             }
         };
         if let Some(stale) = self.stale_page.lock().take() {

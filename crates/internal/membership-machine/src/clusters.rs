@@ -79,10 +79,6 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) other_views: Vec<&'a View>,
     /// How long it has seen a higher generation with a leader, in milliseconds.
     pub(crate) outranked_ms: u64,
-    /// True if a minority must never accept writes. Only a majority of the view then recovers.
-    pub(crate) needs_majority: bool,
-    /// With `needs_majority`: true if the nodes in reach are known to be one.
-    pub(crate) has_founding_majority: bool,
 }
 
 /// What a node must do now.
@@ -122,7 +118,7 @@ impl Surroundings<'_> {
             && (self.leads || self.is_first() && !self.has_leader_out_of_reach());
         if !supersedes && !recovers {
             ClusterStep::Stay
-        } else if self.is_member && (!self.needs_majority || self.reaches_majority()) {
+        } else if self.is_member {
             ClusterStep::Recover
         } else if !self.is_member && self.may_found_again() {
             ClusterStep::Found
@@ -195,17 +191,11 @@ impl Surroundings<'_> {
         self.reached.values().any(is_led) && !self.reached.values().any(|node| node.leads)
     }
 
-    fn reaches_majority(&self) -> bool {
-        let members = self.view.map_or(0, |view| view.members.len());
-        // Restarted members count if their disks agree that the nodes in reach are a majority.
-        2 * (1 + self.reachable_members().count()) > members || self.has_founding_majority
-    }
-
     /// For a node that knows a cluster, but is not a member and reaches none.
     fn may_found_again(&self) -> bool {
         let leads = |node: &ReachedNode| node.leads;
         // A leader of a lower generation supersedes this one, so a second cluster is not needed.
-        !self.reached.values().any(leads) && (!self.needs_majority || self.has_founding_majority)
+        !self.reached.values().any(leads)
     }
 }
 
@@ -243,8 +233,6 @@ mod tests {
             reached: reached.iter().map(|(name, node)| ((*name).into(), *node)).collect(),
             other_views: Vec::new(),
             outranked_ms: 0,
-            needs_majority: false,
-            has_founding_majority: false,
         }
     }
 
@@ -282,19 +270,6 @@ mod tests {
         let member = node(Some(&view), &[("c", ReachedNode { has_leader: true, ..MEMBER })]);
         assert_eq!(first_step(&member), None);
         assert_eq!(first_step(&Surroundings { is_member: false, ..member }), None);
-    }
-
-    /// Tests rule recover-without-leader (G2).
-    #[test]
-    fn a_minority_that_must_refuse_writes_starts_no_cluster() {
-        let view = view(5, "abcd");
-        let refusing =
-            |reached| Surroundings { needs_majority: true, ..node(Some(&view), reached) };
-        assert_eq!(first_step(&refusing(&[("c", MEMBER), ("d", NEW)])), None);
-        let majority = refusing(&[("c", MEMBER), ("d", MEMBER)]);
-        assert_eq!(first_step(&majority), Some((ClusterStep::Recover, 10)));
-        let removed = Surroundings { is_member: false, ..refusing(&[]) };
-        assert_eq!(first_step(&removed), None);
     }
 
     /// Tests rules follow-higher-generation (G4), larger-cluster-supersedes (G5).

@@ -6,7 +6,6 @@ use std::time::Duration;
 use protocol::{Member, MemberName, MembershipCommand};
 use session::Incarnation;
 
-use crate::clusters::RECOVER_AFTER_MS;
 use crate::inputs::{LocalLog, ShardStatus, Stage};
 use crate::knowledge::Knowledge;
 use crate::output::{Action, Output};
@@ -117,25 +116,21 @@ impl Departure {
 }
 
 /// True if this node is asked to leave, and has no membership that it could end.
-pub(crate) fn has_nothing_to_leave(known: &Knowledge, shards: &ShardStatus, stuck_ms: u64) -> bool {
+pub(crate) fn has_nothing_to_leave(known: &Knowledge, shards: &ShardStatus) -> bool {
     if known.stage != Stage::Leaving {
         return false;
     }
-    // A majority would have recovered by now, and a minority can neither join nor leave.
-    let is_minority = known.needs_majority() && stuck_ms > 2 * RECOVER_AFTER_MS;
     // A node that was removed before it had handed over its sessions joins again to do so.
     let can_return = shards.has_data_to_return && !known.reached_nodes().is_empty();
     let is_out = !known.is_member() && known.retired_incarnation().is_none() && !can_return;
-    is_minority || is_out || known.cluster.view().is_none()
+    is_out || known.cluster.view().is_none()
 }
 
 /// True if a node outside the view can take the sessions once it has joined or merged.
 // Rule last-member-waits (G8).
 fn reaches_successor(known: &Knowledge) -> bool {
-    // Without a leader, a cluster that needs a majority admits nobody.
-    let may_grow = known.has_leader() || !known.needs_majority();
     let stays = |name| known.peers.status(name).is_some_and(|status| !status.is_stopping);
-    may_grow && known.reached_nodes().iter().any(|(name, node)| !node.is_member && stays(name))
+    known.reached_nodes().iter().any(|(name, node)| !node.is_member && stays(name))
 }
 
 /// True while this node votes and another member could vote instead. Uses the known snapshot,

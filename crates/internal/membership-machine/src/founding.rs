@@ -41,8 +41,6 @@ pub(crate) enum Obstacle {
     /// A node in reach knows a cluster.
     ClusterInReach,
     Evidence(Evidence),
-    /// With `without_majority = "refuse"`, the nodes in reach are not known to be a majority.
-    NoMajority,
     /// Fewer nodes than `cluster.expect` are in reach.
     TooFewNodes,
     /// The silent seeds may be as many nodes as there are in reach, or a few strangers run at seeds.
@@ -162,12 +160,7 @@ impl Founding {
 
         // So do the settings of the operator.
         let expect = known.settings.expect;
-        if known.needs_majority() && !known.is_majority_agreed() {
-            return Err(Obstacle::NoMajority);
-        }
-        if nodes < expect
-            && (!self.has_timed_out() || !known.needs_majority() && 2 * nodes <= expect)
-        {
+        if nodes < expect && (!self.has_timed_out() || 2 * nodes <= expect) {
             return Err(Obstacle::TooFewNodes);
         }
 
@@ -201,10 +194,9 @@ impl Founding {
     fn defers_to_lower_name(&self, known: &Knowledge, reached: &BTreeSet<MemberName>) -> bool {
         let mut turns_ms = 0;
         for name in reached.range(..&known.local.name) {
-            // A node that writes no log may have evidence of a wrong key. And two founders could
-            // each count the same majority.
+            // A node that writes no log may have evidence of a wrong key.
             let may_have_evidence = known.peers.log_report(name).is_some_and(|log| !log.is_written);
-            if may_have_evidence || known.needs_majority() {
+            if may_have_evidence {
                 return true;
             }
             turns_ms += LONG_WAIT_MS;

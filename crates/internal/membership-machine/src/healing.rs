@@ -84,10 +84,6 @@ impl Healing {
 
     fn surroundings<'a>(&self, known: &'a Knowledge, blocked_ms: u64) -> Surroundings<'a> {
         let reached = known.reached_nodes();
-        let is_back = |it: &Member| it.name == known.local.name || reached.contains_key(&it.name);
-        // `expect` may be less than half of the view. Without records, a majority of its names is
-        // not enough either: the restarted ones have forgotten any later view.
-        let needs_every_member = known.record.size().is_none() && known.can_continue_view();
         let mut other_views: Vec<&View> = known.cluster.other_views().collect();
         if known.is_member() {
             // A member that followed such a view could not join, and would stop serving.
@@ -101,9 +97,6 @@ impl Healing {
             stuck_ms: self.stuck_ms.max(blocked_ms),
             other_views,
             outranked_ms: self.outranked_ms,
-            needs_majority: known.needs_majority(),
-            has_founding_majority: known.is_majority_agreed()
-                && (!needs_every_member || known.cluster.members().iter().all(is_back)),
             reached,
         }
     }

@@ -38,14 +38,14 @@ pub struct Settings {
     pub seeds: Vec<String>,
     /// `cluster.expect`
     pub expect: usize,
+    /// False if `expect` has its default.
+    pub is_expect_set: bool,
     /// `cluster.voters`
     pub voters: usize,
     /// `cluster.voter_replace_after`
     pub voter_replace_after: Duration,
     /// `cluster.return_within`
     pub return_within: Duration,
-    /// True with `cluster.without_majority = "refuse"`.
-    pub needs_majority: bool,
     /// The number of copies in `[replication]`.
     pub configured: Copies,
     /// `replication.ack_required`

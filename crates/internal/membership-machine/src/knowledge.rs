@@ -1,17 +1,17 @@
 //! Everything that this node has heard, and what follows from it directly. The parts that decide
 //! only read it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
 use protocol::{Member, MemberName, View};
 use session::Incarnation;
 
+use crate::census::PlannedSize;
 use crate::clusters::ReachedNode;
 use crate::inputs::{LocalNode, Observation, ObservedConnection, Settings, Stage};
 use crate::known_cluster::{KnownCluster, is_plausible};
-use crate::member_record::MemberRecord;
 use crate::message::SnapshotVersion;
 use crate::missing_nodes::MissingNodes;
 use crate::peer_statuses::{PeerStatus, PeerStatuses};
@@ -23,7 +23,7 @@ use crate::suspected_members::SuspectedMembers;
 pub(crate) struct Knowledge {
     pub(crate) local: LocalNode,
     pub(crate) settings: Settings,
-    pub(crate) record: MemberRecord,
+    pub(crate) planned_size: PlannedSize,
     pub(crate) stage: Stage,
     pub(crate) observed: Observation,
     pub(crate) voter: Option<LocalVoter>,
@@ -45,12 +45,12 @@ pub enum Route {
 }
 
 impl Knowledge {
-    pub(crate) fn new(local: LocalNode, settings: Settings, record: MemberRecord) -> Self {
+    pub(crate) fn new(local: LocalNode, settings: Settings) -> Self {
         Self {
             seeds: Seeds::new(&local.name, &local.same_name_remedy, &settings.seeds),
+            planned_size: PlannedSize::new(settings.expect),
             local,
             settings,
-            record,
             stage: Stage::Serving,
             observed: Observation::default(),
             voter: None,
@@ -154,34 +154,6 @@ impl Knowledge {
             (!peer.is_silent || has_leader && is_trusted).then(|| (name.clone(), node))
         };
         self.observed.connections.iter().filter_map(reached).collect()
-    }
-
-    pub(crate) const fn needs_majority(&self) -> bool {
-        self.settings.needs_majority
-    }
-
-    /// True if the nodes in reach are a majority of this node's last cluster, or else all that are
-    /// expected. False unless the cluster needs a majority.
-    pub(crate) fn has_founding_majority(&self) -> bool {
-        if !self.needs_majority() {
-            return false;
-        }
-        let mut names: BTreeSet<MemberName> = self.reached_nodes().into_keys().collect();
-        names.insert(self.local.name.clone());
-        self.record.is_majority(&names, self.settings.expect)
-    }
-
-    /// True if every node in reach says the same: one may remember a later list of members.
-    pub(crate) fn is_majority_agreed(&self) -> bool {
-        if !self.has_founding_majority() {
-            return false;
-        }
-        for name in self.reached_nodes().keys() {
-            if self.peers.status(name).is_some_and(|status| !status.has_founding_majority) {
-                return false;
-            }
-        }
-        true
     }
 
     /// True while the log of this node has another key, and may have sessions that have not expired.

@@ -31,8 +31,8 @@
 //!  suspected_members   who does not answer             joining           join, catch up
 //!  known_cluster       the latest snapshots            admission         the first requests
 //!  shard_view          the view of the shards          departure         drain, leave, exit
-//!  member_record       the members before the start    leader            remove, choose voters
-//!  missing_nodes       who should be a member          other_clusters    sessions elsewhere
+//!  missing_nodes       who should be a member          leader            remove, choose voters
+//!  census              who may run without this node   other_clusters    sessions elsewhere
 //!                                                      restore           sessions in logs
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
@@ -44,11 +44,11 @@
 
 mod admission;
 mod backups;
+mod census;
 mod clusters;
 mod debounced;
 mod departure;
 mod discovery;
-mod former_members;
 mod founding;
 mod healing;
 mod idle;
@@ -58,7 +58,6 @@ mod knowledge;
 mod known_cluster;
 mod leader;
 mod machine;
-mod member_record;
 mod message;
 mod missing_nodes;
 mod new_group;
@@ -80,6 +79,7 @@ mod tests;
 pub mod voters;
 
 pub use backups::Backups;
+pub use census::Census;
 pub use clusters::{RECOVER_AFTER_MS, index_max};
 pub use discovery::Wanted;
 pub use founding::LISTEN_MS;
@@ -90,7 +90,6 @@ pub use inputs::{
 pub use joining::too_little_memory;
 pub use knowledge::Route;
 pub use machine::MembershipMachine;
-pub use member_record::{LastCluster, MemberRecord};
 pub use message::{
     ClusterSnapshot, MembershipMessage, NodeStatus, Retired, SnapshotVersion, VoterGroup,
 };

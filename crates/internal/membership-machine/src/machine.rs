@@ -9,10 +9,10 @@ use protocol::{MemberName, next_heartbeat_after};
 use session::{Incarnation, Time};
 
 use crate::admission::Admission;
+use crate::census::Census;
 use crate::clusters::{ClusterStep, RECOVER_AFTER_MS};
 use crate::departure::{Departure, has_nothing_to_leave};
 use crate::discovery::Discovery;
-use crate::former_members::FormerMembers;
 use crate::founding::Founding;
 use crate::healing::{Healing, with_new_address, without_members};
 use crate::idle::{IDLE_AFTER, is_cluster_steady};
@@ -21,7 +21,6 @@ use crate::joining::Joining;
 use crate::knowledge::{Knowledge, Route};
 use crate::known_cluster::is_plausible;
 use crate::leader::Leader;
-use crate::member_record::MemberRecord;
 use crate::message::{ClusterSnapshot, MembershipMessage, NodeStatus, VoterGroup};
 use crate::other_clusters::OtherClusters;
 use crate::output::{Action, Output};
@@ -53,7 +52,6 @@ pub struct MembershipMachine {
     output: Output,
     founding: Founding,
     healing: Healing,
-    former_members: FormerMembers,
     joining: Joining,
     admission: Admission,
     departure: Departure,
@@ -69,13 +67,12 @@ pub struct MembershipMachine {
 
 impl MembershipMachine {
     /// The machine of a process that has just started.
-    pub fn new(local: LocalNode, settings: Settings, record: MemberRecord) -> Self {
+    pub fn new(local: LocalNode, settings: Settings) -> Self {
         Self {
-            known: Knowledge::new(local, settings, record),
+            known: Knowledge::new(local, settings),
             output: Output::default(),
             founding: Founding::default(),
             healing: Healing::default(),
-            former_members: FormerMembers::default(),
             joining: Joining::default(),
             admission: Admission::default(),
             departure: Departure::default(),
@@ -106,9 +103,9 @@ impl MembershipMachine {
         self.known.cluster.snapshot()
     }
 
-    /// The number of members, and of the nodes that this node misses. They may run beyond a split.
-    pub fn expected_nodes(&self) -> usize {
-        self.progress.expected_nodes(&self.known)
+    /// The nodes that this node misses. They may run beyond a split.
+    pub fn census(&self) -> Census {
+        Census::of(&self.known, self.progress.expected_nodes(&self.known))
     }
 
     /// Where a proposal goes; `None` if there is no leader to ask.
@@ -210,6 +207,11 @@ impl MembershipMachine {
         status: NodeStatus,
     ) {
         self.leader.handle_status(&self.known, incarnation, &status);
+        // Nodes may have left before this process started.
+        if status.leads && incarnation.is_some() && status.planned_size > 0 {
+            let members = self.known.cluster.members().len();
+            self.known.planned_size.lower_to(status.planned_size, members);
+        }
         self.known.peers.handle_status(peer, status, self.known.observed.now);
     }
 
@@ -291,12 +293,6 @@ impl MembershipMachine {
         }
         self.output.push(Action::PassViewOn(view.clone()));
         let incarnation = self.known.listed_incarnation();
-        if incarnation.is_some() && self.former_members.are_replaced_by(view.members.len()) {
-            self.former_members.set(&self.known, 0, &mut self.output);
-            if let Some(last) = self.known.record.update(&view) {
-                self.output.push(Action::Record(last));
-            }
-        }
         self.known.shard_view.replace(view, incarnation);
     }
 
@@ -352,6 +348,8 @@ impl MembershipMachine {
         if is_remembered {
             self.known.missing.forget(&address);
             self.known.seeds.dismiss(address);
+            let Knowledge { planned_size, cluster, .. } = &mut self.known;
+            planned_size.lower_to(planned_size.get().saturating_sub(1), cluster.members().len());
         }
         is_remembered
     }
@@ -367,8 +365,15 @@ impl MembershipMachine {
         if let Some(refusal) = self.restore.recovery_refusal(&self.known) {
             return Err(refusal);
         }
-        self.former_members.set(&self.known, 0, &mut self.output);
         Ok(self.recover())
+    }
+
+    /// The recovery for an operator has taken effect. No node that is missing now counts against this
+    /// one any more, although [`Progress::missing`] still names it.
+    // Rule withdraw-when-outnumbered (G14).
+    pub fn give_up_missing_nodes(&mut self) {
+        self.known.missing.give_up();
+        self.known.planned_size.lower_to(0, self.known.cluster.members().len());
     }
 
     /// Founds, recovers or merges if one of them is due, and otherwise brings the voter and the
@@ -386,22 +391,8 @@ impl MembershipMachine {
         match step {
             ClusterStep::Stay => self.stay(),
             ClusterStep::Follow(generation) => self.follow(generation),
-            ClusterStep::Found => {
-                let count = known.record.size().unwrap_or(known.settings.expect);
-                self.former_members.raise(known, count, &mut self.output);
-                self.found();
-            }
-            ClusterStep::Recover => {
-                let members = known.cluster.members().len();
-                let in_reach = 1 + known.reached_nodes().len();
-                self.former_members.raise(known, members, &mut self.output);
-                let survivors = self.recover();
-                // Survivors with different views may recover at once, and share the restarted
-                // nodes. Only one of them can get most of all nodes.
-                if 2 * survivors.len() <= members {
-                    self.former_members.raise(&self.known, in_reach, &mut self.output);
-                }
-            }
+            ClusterStep::Found => self.found(),
+            ClusterStep::Recover => _ = self.recover(),
         }
     }
 
@@ -413,7 +404,7 @@ impl MembershipMachine {
         let own_status = self.own_status(shards);
         let Self { known, output, .. } = self;
         let stuck_ms = self.healing.stuck_ms();
-        if has_nothing_to_leave(known, shards, stuck_ms) {
+        if has_nothing_to_leave(known, shards) {
             output.push(Action::ReportLeft);
         } else {
             self.joining.advance(known, shards, output);
@@ -475,6 +466,7 @@ impl MembershipMachine {
                 &snapshot.view,
                 known.observed.now,
             );
+            known.planned_size.handle_view(before, &snapshot.view);
             self.output.push(Action::NoteLackOfMembers(known.missing.has_failed_member()));
         }
         known.shard_view.handle_newer_snapshot();
@@ -534,10 +526,6 @@ impl MembershipMachine {
         if self.known.shard_view.has_been_member() {
             tracing::info!("the cluster has formed anew; this node follows with its sessions");
         }
-        let peers = &self.known.peers;
-        let leader = peers.leaders(snapshot.group).find_map(|name| peers.status(name));
-        let count = leader.map_or(0, |status| status.former_members);
-        self.former_members.set(&self.known, count, &mut self.output);
         self.output.push(Action::StartVoter(snapshot.group));
         self.adopt(snapshot);
     }
@@ -568,10 +556,10 @@ impl MembershipMachine {
             configured: known.settings.configured,
             last_unanimous: self.leader.last_unanimous(),
             founding_version: WIRE_VERSION,
-            has_founding_majority: known.has_founding_majority(),
+            agrees_to_founding: true,
             is_member: known.can_continue_view(),
             may_hold_sessions: known.is_member() || shards.has_sessions_to_return,
-            former_members: self.former_members.count(),
+            planned_size: known.planned_size.get(),
             is_stopping: known.is_stopping(),
             has_founded_without_all_seeds: self.founding.awaits_seeds(),
             has_leader: known.has_leader(),

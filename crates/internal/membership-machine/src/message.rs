@@ -69,15 +69,14 @@ pub struct NodeStatus {
     pub last_unanimous: Option<Copies>,
     /// The latest wire version with which a cluster may be founded for it.
     pub founding_version: u8,
-    /// True if it reaches enough nodes to found a cluster that needs a majority.
-    pub has_founding_majority: bool,
+    /// Always true. This release does not read it, but the wire has it.
+    pub agrees_to_founding: bool,
     /// True if it accepts its entry in its view, and so could continue that view.
     pub is_member: bool,
     /// True if it is a member of any cluster, or has kept sessions from one.
     pub may_hold_sessions: bool,
-    /// The number of members that its cluster has had, while the view is not yet a majority of
-    /// them; otherwise 0. Only in a cluster that needs a majority.
-    pub former_members: usize,
+    /// Its `cluster.expect`, less the nodes that have left (rule G14); 0 if it does not tell.
+    pub planned_size: usize,
     /// True once it is about to stop.
     pub is_stopping: bool,
     /// True for some time after it has founded a cluster although not all seeds had answered.
@@ -101,10 +100,10 @@ impl Default for NodeStatus {
             configured: Copies::All,
             last_unanimous: None,
             founding_version: WIRE_VERSION,
-            has_founding_majority: false,
+            agrees_to_founding: true,
             is_member: false,
             may_hold_sessions: false,
-            former_members: 0,
+            planned_size: 0,
             is_stopping: false,
             has_founded_without_all_seeds: false,
             has_leader: false,

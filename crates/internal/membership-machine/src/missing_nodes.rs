@@ -38,7 +38,7 @@
 //! overdue, because it is listed. The operator takes c out of the DNS name. c is not replaced, but
 //! `cluster.return_within` has passed, so the next tick drops its entry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub(crate) struct MissingNodes {
     /// Where a node may run although none has ever answered there, and since when: addresses of the
     /// seeds, and seeds whose lookups have all failed.
     unanswered: BTreeMap<String, Duration>,
+    /// The entries of `unanswered` that an operator has given up.
+    given_up_seeds: BTreeSet<String>,
 }
 
 struct FailedMember {
@@ -77,6 +79,8 @@ struct FailedMember {
     size_before: Option<usize>,
     /// False while this entry is kept only for [`ALONE_REPORT_MIN`].
     is_missing: bool,
+    /// True once an operator has recovered the cluster without it.
+    is_given_up: bool,
 }
 
 impl MissingNodes {
@@ -88,6 +92,42 @@ impl MissingNodes {
     /// The number of missing members and unanswered seeds, overdue or not.
     pub(crate) fn count(&self) -> usize {
         self.failed.iter().filter(|failed| failed.is_missing).count() + self.unanswered.len()
+    }
+
+    /// The number of missing members that no operator has given up.
+    pub(crate) fn count_awaited(&self) -> usize {
+        self.awaited().count()
+    }
+
+    /// Those of them that may still run.
+    pub(crate) fn silent_members(&self, seeds: &Seeds) -> BTreeSet<MemberName> {
+        let silent = self.awaited().filter(|failed| !seeds.is_port_closed(&failed.address));
+        silent.map(|failed| failed.name.clone()).collect()
+    }
+
+    /// The number of unanswered seeds that no operator has given up, and where no stranger runs. The
+    /// seeds may list each node in both IP families, and a firewall may drop one, so the family with
+    /// fewer silent addresses counts.
+    pub(crate) fn count_silent_seeds(&self, seeds: &Seeds) -> usize {
+        let is_awaited = |seed: &String| {
+            self.unanswered.contains_key(seed) && !self.given_up_seeds.contains(seed)
+        };
+        let mut silent_by_family = BTreeMap::new();
+        for (address, answer) in seeds.addresses() {
+            let is_silent = *answer == Answer::Silent && is_awaited(&address.to_string());
+            *silent_by_family.entry(address.is_ipv4()).or_insert(0) += usize::from(is_silent);
+        }
+        let unresolved = seeds.never_resolved().into_iter().filter(is_awaited).count();
+        silent_by_family.into_values().min().unwrap_or(0) + unresolved
+    }
+
+    pub(crate) fn give_up(&mut self) {
+        self.failed.iter_mut().for_each(|failed| failed.is_given_up = true);
+        self.given_up_seeds = self.unanswered.keys().cloned().collect();
+    }
+
+    fn awaited(&self) -> impl Iterator<Item = &FailedMember> {
+        self.failed.iter().filter(|failed| failed.is_missing && !failed.is_given_up)
     }
 
     /// True if an entry of `failed` is not replaced.
@@ -138,19 +178,15 @@ impl MissingNodes {
         now: Duration,
     ) {
         for member in &before.members {
-            if member.leaving || member.name == *own || has_member(&view.members, &member.name) {
-                continue;
-            }
-            // This node may have skipped the view in which `member` was leaving. So only an entry
-            // in `view.absent`, or a recovery or merge, shows a failure.
-            let is_absent = view.absent.iter().any(|absent| absent.name == member.name);
-            if is_absent || view.generation != before.generation {
+            let is_gone = member.name != *own && !has_member(&view.members, &member.name);
+            if is_gone && !has_left(member, before, view) {
                 self.failed.push(FailedMember {
                     name: member.name.clone(),
                     address: member.address.to_string(),
                     since: now,
                     size_before: Some(settled_size(before)),
                     is_missing: true,
+                    is_given_up: false,
                 });
             }
         }
@@ -214,10 +250,20 @@ impl MissingNodes {
             }
         }
         self.unanswered.retain(|address, _| unanswered.contains(address));
+        self.given_up_seeds.retain(|address| unanswered.contains(address));
         for address in unanswered {
             self.unanswered.entry(address).or_insert(now);
         }
     }
+}
+
+/// True if a member of `before` is gone from `view` without a failure. This node may have skipped the
+/// view in which it was leaving. So only an entry in `view.absent`, or a recovery or merge, shows a
+/// failure.
+pub(crate) fn has_left(member: &Member, before: &View, view: &View) -> bool {
+    let is_absent = view.absent.iter().any(|absent| absent.name == member.name);
+    let may_have_failed = is_absent || view.generation != before.generation;
+    !has_member(&view.members, &member.name) && (member.leaving || !may_have_failed)
 }
 
 /// Counts the members of the oldest layout that stay. `view.members` could be too many: a

@@ -8,7 +8,6 @@ use protocol::{MemberName, MembershipCommand, View};
 use session::Incarnation;
 
 use crate::discovery::Wanted;
-use crate::member_record::LastCluster;
 use crate::message::MembershipMessage;
 use crate::new_group::NewGroup;
 use crate::proposals::{ProposalKind, Proposals};
@@ -54,13 +53,9 @@ pub enum Action {
     ExpectSessions(Unrestored),
     /// Whether members have failed that may still run elsewhere.
     NoteLackOfMembers(bool),
-    /// Refuse writes unless most of this number of nodes answer; 0 leaves it to the view.
-    RequireMajorityOf(usize),
 
     /// Send the log's list of processes: `handle_list_sent`.
     SendList(MemberName, ListId),
-    /// Write the members to `node.data_dir`.
-    Record(LastCluster),
     /// Count a snapshot that was not accepted.
     CountRefusedSnapshot,
 

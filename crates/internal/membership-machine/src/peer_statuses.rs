@@ -1,7 +1,7 @@
 //! The latest status of every other node, and when it arrived.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::persistence::LogReport;
@@ -74,6 +74,12 @@ impl PeerStatuses {
     pub(crate) fn leaders(&self, group: RaftGroup) -> impl Iterator<Item = &MemberName> {
         let leads = move |peer: &PeerStatus| peer.leads() && peer.group() == Some(group);
         self.peers.iter().filter(move |(_, peer)| leads(peer)).map(|(name, _)| name)
+    }
+
+    /// The nodes whose processes say that they have not joined any cluster yet.
+    pub(crate) fn starting(&self) -> BTreeSet<MemberName> {
+        let is_starting = |peer: &PeerStatus| !peer.is_silent && !peer.status.may_hold_sessions;
+        self.peers.iter().filter(|(_, it)| is_starting(it)).map(|(name, _)| name.clone()).collect()
     }
 
     pub(crate) fn handle_time(&mut self, now: Duration) {

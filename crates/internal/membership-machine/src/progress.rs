@@ -211,7 +211,7 @@ fn stuck(known: &Knowledge) -> Option<String> {
     };
     let voters = voter_names(snapshot);
     let silent: Vec<MemberName> = voters.iter().filter(|name| !answers(name)).cloned().collect();
-    stuck_membership(&voters, &silent, known.needs_majority())
+    stuck_membership(&voters, &silent)
 }
 
 fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) -> Option<String> {
@@ -230,16 +230,11 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
     let expect = known.settings.expect;
     Some(match obstacle {
         Some(Obstacle::ClusterInReach) => {
-            let remedy = if known.needs_majority() { RECOVER_BY_HAND } else { "" };
-            format!("waiting for the cluster to elect a leader{missing}{remedy}")
+            format!("waiting for the cluster to elect a leader{missing}")
         }
         Some(Obstacle::Evidence(evidence)) => {
             format!("looking for a cluster, and founding none: {evidence}{missing}")
         }
-        Some(Obstacle::NoMajority) => format!(
-            "waiting for nodes: {answered} are up, which is not known to be a \
-             majority{missing}{RECOVER_BY_HAND}"
-        ),
         Some(Obstacle::TooFewNodes) => format!(
             "waiting for nodes: {answered} of {expect} are up{missing}; start more nodes, or lower \
              cluster.expect"
@@ -253,16 +248,8 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
     })
 }
 
-/// The remedy for a cluster that needs a majority and has lost it.
-const RECOVER_BY_HAND: &str = "; only if the other nodes are lost permanently, run `replica-node \
-                               members recover --yes` on one node";
-
 /// Returns a message if too few voters answer to change the membership.
-fn stuck_membership(
-    voters: &[MemberName],
-    silent: &[MemberName],
-    needs_majority: bool,
-) -> Option<String> {
+fn stuck_membership(voters: &[MemberName], silent: &[MemberName]) -> Option<String> {
     if voters.len() > 2 * silent.len() || voters.is_empty() {
         return None;
     }
@@ -272,9 +259,9 @@ fn stuck_membership(
         (of, 1) => format!("{names}, one of {of} voters, does not answer"),
         (of, count) => format!("{count} of {of} voters do not answer ({names})"),
     };
-    let remedy =
-        if needs_majority { RECOVER_BY_HAND } else { "; the cluster recovers within seconds" };
-    Some(format!("{what}, so no member can join, leave or be removed{remedy}"))
+    Some(format!(
+        "{what}, so no member can join, leave or be removed; the cluster recovers within seconds"
+    ))
 }
 
 fn voter_names(snapshot: &ClusterSnapshot) -> Vec<MemberName> {
@@ -306,7 +293,7 @@ mod tests {
         let names = |count: usize| -> Vec<MemberName> {
             ["n1", "n2", "n3", "n4", "n5"][..count].iter().map(|name| (*name).into()).collect()
         };
-        let stuck = |voters, silent| stuck_membership(&names(voters), &names(silent), false);
+        let stuck = |voters, silent| stuck_membership(&names(voters), &names(silent));
         for (voters, silent) in [(0, 0), (1, 0), (3, 1), (5, 2)] {
             assert_eq!(stuck(voters, silent), None, "{silent} of {voters}");
         }
@@ -317,7 +304,5 @@ mod tests {
         );
         assert!(stuck(2, 1).unwrap().starts_with("n1, one of 2 voters, does not answer"));
         assert!(stuck(3, 2).unwrap().starts_with("2 of 3 voters do not answer (n1, n2)"));
-        let by_hand = stuck_membership(&names(1), &names(1), true).unwrap();
-        assert!(by_hand.contains("`replica-node members recover --yes`"), "{by_hand}");
     }
 }

@@ -73,11 +73,8 @@ impl Restore {
 
     /// Why a recovery is the wrong step now, if it is.
     pub(crate) fn recovery_refusal(&self, known: &Knowledge) -> Option<String> {
-        // Only an operator can get a minority going, and its sessions stay set aside.
-        let needs_operator = known.needs_majority() && !known.has_leader();
         let waits = known.is_member() && self.progress.waits_until.is_some();
-        (waits && !self.progress.missing.is_empty() && !needs_operator)
-            .then(|| self.progress.refusal())
+        (waits && !self.progress.missing.is_empty()).then(|| self.progress.refusal())
     }
 
     /// Takes the report of this node's log. Returns the highest level of all reports in reach.

@@ -60,6 +60,12 @@ impl SearchResults {
         }
     }
 
+    /// True once a lookup of this name has ended, with or without an address.
+    #[must_use]
+    pub fn has_looked_up(&self, seed: &str) -> bool {
+        self.resolved.contains_key(seed) || self.lookup_errors.contains_key(seed)
+    }
+
     /// Replaces the previous answer at an address.
     pub fn record_answer(&mut self, address: SocketAddr, answer: Answer, cause: Option<String>) {
         self.causes.remove(&address);
@@ -209,6 +215,15 @@ impl Seeds {
     /// True if this was the last answer at that address, of a seed or of a lost member.
     pub(crate) fn has_answer(&self, target: &str, answer: &Answer) -> bool {
         self.addresses_of(target).iter().any(|it| self.found.answers.get(it) == Some(answer))
+    }
+
+    /// True if the machine says at all addresses of the target that its port is closed. An address to
+    /// which this node cannot send is `Closed` too, but has a cause.
+    pub(crate) fn is_port_closed(&self, target: &str) -> bool {
+        let is_closed =
+            |it| *self.answer_at(it) == Answer::Closed && !self.found.causes.contains_key(it);
+        let addresses = self.addresses_of(target);
+        !addresses.is_empty() && addresses.iter().all(is_closed)
     }
 
     /// True if all seeds are closed, and list several machines, this one with another port than

@@ -16,7 +16,6 @@
 //!   network        sends requests to other voters
 //! muting           keeps openraft's lines out of the application's log
 //! store            vote, log and snapshot, in memory
-//! released_log     reads the members from the disk of release 0.1.0
 //! wire, link       encoding and transport of requests
 //! ```
 
@@ -32,7 +31,6 @@ mod link;
 mod muting;
 mod proposal_client;
 mod raft_types;
-mod released_log;
 mod settings;
 mod store;
 mod voter;
@@ -41,7 +39,6 @@ mod wire;
 pub use link::{RaftTransport, RaftTransportError, ResponseFuture};
 pub use proposal_client::ProposalClient;
 pub use raft_types::CommandResult;
-pub use released_log::{ReadLogError, last_released_view};
 pub use settings::RaftSettings;
 pub use store::RaftStore;
 pub use voter::requests::VoterResponse;

@@ -7,6 +7,7 @@ use session::{
 };
 
 use crate::ack::AckReport;
+use crate::membership::MemberName;
 use crate::range::RangePage;
 use crate::session_events::SessionEvent;
 use crate::unavailable::UnavailableReason;
@@ -122,6 +123,17 @@ pub enum Event {
     Removed,
     /// A peer broke the protocol: close its connection.
     Violation(Incarnation, Violation),
+    /// Only the first shard reports this, for all of them (rule N7).
+    Trust(TrustChange),
+}
+
+/// Something that bears on whether the copies of this node are current.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum TrustChange {
+    /// This process runs again after a pause.
+    Resumed,
+    /// This node has stopped waiting for these members, which may have writes that it lacks.
+    GaveUp(Vec<MemberName>),
 }
 
 impl Event {
@@ -137,6 +149,7 @@ impl Event {
             | Self::Behind(..)
             | Self::LossAccepted(_)
             | Self::Removed
+            | Self::Trust(_)
             | Self::Violation(..) => None,
         }
     }

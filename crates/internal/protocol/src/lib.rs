@@ -22,7 +22,7 @@
 //! outbox  reporter  unsynced          what peers lack, who reports, what waits for the log
 //! users  ends  touches                what ends together, who counts an end, which uses wait
 //! unavailable                         why a request gets "unavailable"
-//! cluster  store                      who owns and who answers; the sessions
+//! cluster  store                      who owns, who answers, what to trust; the sessions
 //! ```
 //!
 //! A *token* is the version token of a client. A refresh token is always called that.
@@ -32,7 +32,7 @@
 //! `docs/internals/protocol.md` defines the rules that the code cites.
 //!
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
-//! So does [`Withdrawal`], which decides whether the node serves during a network split.
+//! So do [`Withdrawal`] and [`Shortage`], which decide whether the node serves during a network split.
 
 mod ack;
 mod capacity;
@@ -75,9 +75,12 @@ mod withdrawal;
 
 pub use ack::{Ack, AckReport};
 pub use capacity::SurplusGuard;
+pub use cluster::ReasonToAsk;
 pub use counters::Counters;
 pub use ends::{EndOrigin, SessionEnd};
-pub use event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession};
+pub use event::{
+    CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, TrustChange, UserSession,
+};
 pub use handoff::HandoffProgress;
 pub use liveness::{
     ClockState, Heartbeat, Liveness, LivenessEvent, neighbours, next_heartbeat_after,
@@ -88,9 +91,9 @@ pub use membership::{
 };
 pub use message::{
     Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,
-    Transmit,
+    Transmit, send_in_order,
 };
-pub use node::{Lag, Node};
+pub use node::{CopyUse, Lag, Node, OverduePeer, OwnCopies};
 pub use options::{Options, UserLimit};
 pub use profile::{AppliedLimit, MemoryUse, NodeProfile};
 pub use range::{KeyRange, RangePage};
@@ -100,4 +103,4 @@ pub use touches::TouchedCopy;
 pub use unavailable::UnavailableReason;
 pub use users::is_past_provisional_expiry;
 pub use violation::Violation;
-pub use withdrawal::{Reach, TICK_GAP_MS_MAX, Withdrawal};
+pub use withdrawal::{Against, Headcount, Reach, Shortage, TICK_GAP_MS_MAX, Withdrawal};

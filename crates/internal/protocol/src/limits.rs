@@ -59,9 +59,9 @@ pub const TOUCHES_MAX: usize = 16_384;
 /// Once a peer has been unreachable for this many milliseconds, slots replace its dirty sessions.
 pub const UNREACHABLE_MS: u64 = 30_000;
 
-/// A write stops waiting for an owner that sends nothing for this many milliseconds after it was
-/// sent a batch, plus [`STALLED_ROUND_TRIPS`]. Longer than the usual pauses of a busy host, and short
-/// enough that a crash is barely noticed before the owner is suspected.
+/// A write with a token stops waiting for an owner that sends nothing for this many milliseconds
+/// after it was sent a batch, plus [`STALLED_ROUND_TRIPS`]. Longer than the usual pauses of a busy
+/// host, and short enough that a crash is barely noticed before the owner is suspected.
 pub const STALLED_MS: u64 = 250;
 
 /// Measured round trips that are added to [`STALLED_MS`]: one for the answer, one for a lost packet.
@@ -78,6 +78,14 @@ pub const NEIGHBOURS_PER_SIDE: usize = 8;
 
 /// Interval of heartbeats, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 500;
+
+/// A process without a tick for more than this many milliseconds has paused. Even an idle process
+/// has a tick for each heartbeat, and its peers miss it only once two of those are lost.
+pub const PAUSE_MS: u64 = 3 * HEARTBEAT_MS - 2 * TICK_MS;
+
+/// A write that needs a second node waits this many milliseconds beyond the timeout for
+/// acknowledgements (rule C3). By then, a node that is cut off has usually withdrawn.
+pub const WITNESS_WAIT_MS: u64 = SUSPECT_MS;
 
 /// How long an owner keeps an event that another one should have reported, in milliseconds. A
 /// failure is noticed within 2 s, or 16 s under bad conditions.
@@ -377,6 +385,8 @@ const _: () = assert!(BATCH_BYTES_MAX * 2 < FRAME_BYTES_MAX);
 const _: () = assert!(BATCHES_IN_FLIGHT_MAX < BATCHES_REMEMBERED_MAX);
 const _: () = assert!(RETRANSMIT_MS_MIN > TICK_MS && RETRANSMIT_MS_MAX >= RETRANSMIT_MS_MIN);
 const _: () = assert!(SUSPECT_MS >= 4 * HEARTBEAT_MS);
+// After a shorter gap, the heartbeats in the socket arrive before their senders are given up.
+const _: () = assert!(PAUSE_MS + HEARTBEAT_MS < SUSPECT_MS);
 const _: () = assert!(EVICT_ABOVE_PERCENT < RESERVED_ABOVE_PERCENT && RESERVED_ABOVE_PERCENT < 100);
 const _: () = assert!(EVICT_PER_TICK_MAX < EVICT_SEARCH_MAX);
 const _: () = assert!(EVICTED_KEPT_MS > 2 * UNREACHABLE_MS - 1 && TOMBSTONES_PERCENT < 50);

@@ -31,6 +31,7 @@ use session::{
 
 use crate::ack::Ack;
 use crate::event::{CommitOutcome, CommitReceipt};
+use crate::numbers::Number;
 use crate::range::KeyRange;
 use crate::store::Digest;
 
@@ -52,6 +53,33 @@ pub struct Transmit {
     pub lane: Lane,
     /// The message with its addresses.
     pub envelope: Envelope,
+}
+
+/// Passes each message to `send`, which returns false if it has dropped the message. An answer whose
+/// notice was dropped is dropped too, or its reader would take it for current.
+// Rule catch-up-after-silence (N7).
+pub fn send_in_order(
+    transmits: impl IntoIterator<Item = Transmit>,
+    mut send: impl FnMut(Transmit) -> bool,
+) {
+    let mut unannounced = None;
+    for transmit in transmits {
+        let to = transmit.to;
+        let (Message::Fetched { request, .. } | Message::FetchedRange { request, .. }) =
+            transmit.envelope.message
+        else {
+            send(transmit);
+            continue;
+        };
+        if unannounced == Some((to, request)) {
+            continue;
+        }
+        if !send(transmit)
+            && let Number::StaleNotice(read) = Number::of_request(request)
+        {
+            unannounced = Some((to, read));
+        }
+    }
 }
 
 /// A message with its address.

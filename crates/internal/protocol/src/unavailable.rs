@@ -15,8 +15,7 @@
 //! ```
 //!
 //! For a node that refuses writes, the majority is another cluster in the claims of a loss, and in
-//! "there is no such session". Its ranges count as complete, so that what it holds stays readable:
-//! their reader asks [`Node::is_minority`](crate::Node::is_minority) before it calls a key absent.
+//! "there is no such session". It reads no ranges (rule G14).
 //!
 //! The other causes keep a read or a commit from finishing, or concern all shards; the driver knows
 //! the latter.
@@ -79,6 +78,13 @@ pub enum UnavailableReason {
         /// The number of members.
         members: usize,
     },
+    /// This process has withdrawn, because most nodes are silent (rule G14).
+    Outnumbered {
+        /// The members that it reaches, itself included.
+        reached: usize,
+        /// The nodes that may run without it.
+        silent: usize,
+    },
     /// This process refuses writes, because a higher side of a split serves (rule G13).
     Withdrawn,
     /// This process is about to stop.
@@ -126,6 +132,11 @@ impl fmt::Display for UnavailableReason {
                 "this node reaches {reached} of {members} members, itself included, and refuses \
                  writes without a majority"
             ),
+            Self::Outnumbered { reached, silent } => write!(
+                f,
+                "this node has withdrawn, because {silent} nodes are silent and it reaches only \
+                 {reached}, itself included"
+            ),
             Self::Withdrawn => f.write_str(
                 "this node has withdrawn, because nodes that it cannot reach serve its visitors",
             ),
@@ -165,8 +176,6 @@ pub(crate) struct OutsideHolders {
     absent: BTreeMap<Incarnation, Time>,
     /// Until when another cluster may hold sessions that this one lacks (rule V16).
     pub(crate) other_cluster_until: Time,
-    /// True while this node refuses writes. The majority may go on without it (rule V16).
-    pub(crate) is_minority: bool,
     /// What may yet return from logs (rule J7).
     pub(crate) unrestored: Unrestored,
     /// Members of this process's previous cluster that have not followed it yet (rule V15).
@@ -185,7 +194,7 @@ impl OutsideHolders {
     ) -> Option<UnavailableReason> {
         let other_cluster =
             (now < self.other_cluster_until).then_some(UnavailableReason::OtherCluster);
-        let majority = self.is_minority.then_some(UnavailableReason::OtherCluster);
+        let majority = cluster.is_minority().then_some(UnavailableReason::OtherCluster);
         let awaited_logs = self.awaits_logs().then_some(UnavailableReason::Logs);
         let needed_logs =
             (self.unrestored == Unrestored::Needed).then_some(UnavailableReason::Logs);
@@ -414,9 +423,9 @@ mod tests {
 
     #[test]
     fn a_minority_that_refuses_writes_never_gives_the_majority_up() {
-        let (mut holders, mut cluster) = member_of(pair());
+        let (holders, mut cluster) = member_of(pair());
         cluster.handle_reachable(Incarnation(2), false, NOW);
-        holders.is_minority = true;
+        cluster.set_minority(true, NOW);
         let other = Some(UnavailableReason::OtherCluster);
         let later = NOW.plus(RETURN_WITHIN_MS);
         assert_eq!(reasons(&holders, &cluster, later), [None, other, other, other, None]);

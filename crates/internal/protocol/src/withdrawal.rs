@@ -16,12 +16,15 @@
 //! A majority ends each of these states at once. A node on probation is ready, but signs nobody out.
 //! A first withdrawal for a single node lasts only for `SHORT_WITHDRAWN_MS`.
 
+mod headcount;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use session::{
     Incarnation, SKEW_MS_MAX, SessionKey, Side, SideStanding, Time, Timestamp, VersionVector,
 };
 
+pub use self::headcount::{Against, Headcount, Shortage};
 use crate::limits::{HEARTBEAT_MS, RETURN_WITHIN_MS, SUSPECT_MS};
 
 /// A smaller side counts once it has lasted for this many milliseconds. Peers that are cut off

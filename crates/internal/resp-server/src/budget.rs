@@ -42,6 +42,12 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// True once an eighth is used. A command that waits for another node takes about three times
+    /// the memory that its connection counts.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.used() > self.bytes_max / 8
+    }
+
     /// An empty share.
     pub(crate) fn share(self: &Arc<Self>) -> Share {
         Share { budget: self.clone(), bytes: 0 }

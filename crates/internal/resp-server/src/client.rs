@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::limits::{
     COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, REQUEST_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX,
+    TIGHT_IN_FLIGHT_MAX,
 };
 use crate::migration::{self, Call, Control};
 use crate::pipeline::{Job, Pipeline};
@@ -91,7 +92,9 @@ impl Client {
 
     /// True if the client can take another request.
     pub(crate) fn has_room(&self) -> bool {
-        !self.has_quit && self.waiting.is_empty() && self.pipeline.has_room_for(1)
+        // Further commands wait in the socket, where they take no memory of this node.
+        let must_wait = self.pipeline.len() >= TIGHT_IN_FLIGHT_MAX && self.shared.budget.is_tight();
+        !self.has_quit && self.waiting.is_empty() && self.pipeline.has_room_for(1) && !must_wait
     }
 
     /// False while a message could land inside the reply of `EXEC`.

@@ -29,6 +29,10 @@ pub(crate) const STRANGER_COMMAND_BYTES_MAX: usize = 16 << 10;
 /// Most commands without a reply. Further ones wait in the socket.
 pub(crate) const IN_FLIGHT_MAX: usize = 1_024;
 
+/// The same while the buffers of all connections are tight, as when their commands wait after a
+/// pause. It still hides most round trips, and a thousand such connections fit the default buffers.
+pub(crate) const TIGHT_IN_FLIGHT_MAX: usize = 64;
+
 /// Most keys of a script that overlaps with the other commands of its connection. Each key takes an
 /// entry in the pipeline. Locks and rate limiters have at most five.
 pub(crate) const PIPELINED_SCRIPT_KEYS_MAX: usize = 16;

@@ -96,6 +96,11 @@ impl Pipeline {
         self.replies.is_empty()
     }
 
+    /// The number of commands from the first one without a reply on.
+    pub(crate) fn len(&self) -> usize {
+        self.replies.len()
+    }
+
     /// True if so many further commands may begin.
     pub(crate) fn has_room_for(&self, commands: usize) -> bool {
         let is_exclusive = !self.is_idle() && self.busy.contains_key(&None);

@@ -46,7 +46,8 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
             Some(MembersCommand::Recover { yes: true }) => {
                 let kept = ask(operator, &Request::Recover).await?;
                 let unfinished = "the recovery was accepted, but the node is no member";
-                await_status(operator, ADOPTION_WAIT, unfinished, is_member).await?;
+                let status = await_status(operator, ADOPTION_WAIT, unfinished, is_member).await?;
+                give_up_on_other_members(args, &status).await;
                 let members = comma_list(&kept["members"]);
                 print_line(&format!("the cluster was recovered; members now: {members}"));
             }
@@ -112,6 +113,24 @@ async fn remove(args: &OperateArgs, voter: &Operator, node: &str, accept_loss: b
     // The member is removed, which was the purpose.
     eprintln!("{warning}");
     Ok(())
+}
+
+/// Has the other members of a recovered cluster forget their lost nodes, which would keep them
+/// withdrawn.
+async fn give_up_on_other_members(args: &OperateArgs, status: &Value) {
+    let give_up = async |peer: &Value| -> Result<()> {
+        let (other, its_status) = visit(args, peer, status["epoch"].as_u64()).await?;
+        for (address, _) in its_status["lost_nodes"].as_object().into_iter().flatten() {
+            ask(&other, &Request::Forget { address: address.clone() }).await?;
+        }
+        other.close().await;
+        Ok(())
+    };
+    let peers = items(&status["members"]).iter().filter(|peer| peer["name"] != status["name"]);
+    for error in join_all(peers.map(give_up)).await.into_iter().filter_map(Result::err) {
+        let problem = error.to_string().replace(char::is_control, " ");
+        eprintln!("a member may stay withdrawn; repeat the command with --node for it ({problem})");
+    }
 }
 
 /// Connects to a member, and returns its status once it has the view of this epoch.

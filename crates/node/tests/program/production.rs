@@ -76,18 +76,13 @@ fn roll_out_a_mistyped_seed(site: &mut Site) {
     site.start(&[0]);
 }
 
-/// The files differ in what the last node does.
+/// The last node goes on, because the ports of the others are closed.
 fn crash_all_nodes(site: &mut Site) {
     site.kill(0);
     site.kill(1);
-    match site.integration {
-        Integration::Library => {
-            site.wait_for_members(2, 1);
-            site.wait_for_health(2, 200, "ok");
-            site.visit(&[2]);
-        }
-        Integration::Sidecar => site.wait_for_health(2, 503, "this node reaches 1 of"),
-    }
+    site.wait_for_members(2, 1);
+    site.wait_for_health(2, 200, "ok");
+    site.visit(&[2]);
     site.kill(2);
     site.start(&NODES);
 }

@@ -34,7 +34,7 @@ async fn until(node: &Replica, holds: impl Fn(&str) -> bool) {
 
 // Tests rule unknown-is-not-absent (V16).
 #[tokio::test]
-async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
+async fn a_session_that_the_majority_may_have_begun_or_changed_is_neither_served_nor_a_guest() {
     let node = start("n1", "127.0.0.1:1", "refuse").await;
     let other = start("n2", &node.local_addr().to_string(), "refuse").await;
     until(&other, |health| health == "ok").await;
@@ -52,7 +52,7 @@ async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
             let expired = Jar::after(&brief[library], LOGIN).await;
             let unknown = Jar::after(&foreign[library], LOGIN).await;
             assert_eq!(unknown.clone().ok(&site, "/get:user").await, "-");
-            visitors.push((site, held, ended, [expired, unknown]));
+            visitors.push((site, ended, [held, expired, unknown]));
         }
     }
     drop(other);
@@ -60,8 +60,7 @@ async fn a_session_that_the_majority_may_have_begun_or_prolonged_is_no_guest() {
     sleep(Duration::SECOND.unsigned_abs()).await;
     until(&node, |health| health.contains("reaches 1 of 2 members")).await;
 
-    for (site, mut held, mut ended, uncertain) in visitors {
-        assert_eq!(held.ok(&site, "/get:user").await, "ada");
+    for (site, mut ended, uncertain) in visitors {
         assert_eq!(ended.ok(&site, "/get:user").await, "-");
         assert_eq!(Jar::default().ok(&site, "/get:user").await, "-");
         for jar in uncertain {
@@ -111,12 +110,12 @@ async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
             visitors.push((Jar::after(&site, LOGIN).await, site));
         }
     }
-    for (mut jar, site) in visitors {
+    for (jar, site) in visitors {
         withdraw(lower, higher).await;
         for path in ["/get:user/renew", "/end"] {
             let answer = jar.request(&site, "POST", path).await;
             assert_eq!((answer.status, answer.set_cookies), (500, Vec::new()), "{path}");
-            assert_eq!(jar.ok(&site, "/get:user").await, "ada", "{path}");
         }
+        assert!(lower.status().tombstones == 0, "{:?}", lower.status());
     }
 }

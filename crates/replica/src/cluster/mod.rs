@@ -5,7 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod driver;
 pub(crate) mod ends;
 pub(crate) mod histogram;
-pub(crate) mod majority;
+mod keyed_tasks;
 pub(crate) mod membership_task;
 pub(crate) mod meters;
 mod peer_quota;

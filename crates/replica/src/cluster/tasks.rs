@@ -5,19 +5,19 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::limits::{HEARTBEAT_MS, TICK_MS};
+use protocol::limits::TICK_MS;
 use protocol::wire::parts::{Assembler, is_part};
 use session::TokenKeys;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
-use transport::{Event, Events, Lane, NodeName};
+use transport::{DownReason, Event, Events, Lane, NodeName};
 
-use crate::cluster::driver::{Driver, PAUSE_MIN, PROFILE_INTERVAL};
-use crate::cluster::peers::Mismatch;
+use crate::cluster::driver::{Driver, PROFILE_INTERVAL};
+use crate::cluster::keyed_tasks::KeyedTasks;
+use crate::cluster::peers::{Mismatch, member_name};
 use crate::config::TokenKeyFile;
 use crate::fatal::Fatal;
 use crate::read_mostly::ReadMostly;
-use crate::system::uptime;
 
 /// Starts the tasks of every node. They end when the set is dropped.
 pub(crate) fn start(
@@ -93,6 +93,9 @@ impl Reader {
                 let Some(address) = connected.remove(&peer) else { return };
                 tracing::info!(address, "link with {peer} ended: {reason}");
                 long_messages.retain(|(sender, _), _| *sender != peer);
+                if reason == DownReason::PeerStopped {
+                    driver.handle_peer_stopped(member_name(&peer));
+                }
                 driver.handle_down(&peer);
             }
             Event::Frame { peer, lane, frame } if connected.contains_key(&peer) => {
@@ -111,9 +114,7 @@ impl Reader {
 async fn tick(driver: Arc<Driver>) {
     const TICK: Duration = Duration::from_millis(TICK_MS);
     let mut timer = pin!(sleep(Duration::ZERO));
-    // When the timer is due, by a clock that goes on while the machine sleeps.
-    let mut due = uptime();
-    let mut port_checks = JoinSet::new();
+    let mut port_checks = KeyedTasks::default();
     loop {
         tokio::select! {
             biased;
@@ -121,28 +122,17 @@ async fn tick(driver: Arc<Driver>) {
             () = driver.idle_period.ended() => {
                 let next = timer.deadline().min(Instant::now() + TICK);
                 timer.as_mut().reset(next);
-                due = due.min(uptime() + TICK);
                 continue;
             }
+            Some(_) = port_checks.next() => continue,
         }
         let began = Instant::now();
-        let began_uptime = uptime();
-        // A sleep of the machine counts as a pause: peers see no difference.
-        if began_uptime + TICK > due + PAUSE_MIN {
-            driver.handle_resumed(began);
-        }
-        let silent = driver.handle_tick();
-        while port_checks.try_join_next().is_some() {}
-        if port_checks.is_empty() {
-            for peer in silent {
-                let driver = driver.clone();
-                port_checks.spawn(async move { driver.check_port(peer).await });
-            }
+        for member in driver.handle_tick() {
+            let driver = driver.clone();
+            port_checks.start(member.clone(), async move { driver.check_port(member).await });
         }
         let next = driver.begin_idle().unwrap_or(began + TICK);
         timer.as_mut().reset(next);
-        // No idle period is longer. The remainder was a pause during this tick.
-        due = began_uptime + next.duration_since(began).min(Duration::from_millis(HEARTBEAT_MS));
     }
 }
 

@@ -67,7 +67,8 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
     Some(ClusterSection {
         name: name?,
         seeds,
-        expect,
+        expect: expect.unwrap_or(1),
+        is_expect_set: expect.is_some(),
         voters,
         voter_replace_after,
         return_within,
@@ -116,16 +117,16 @@ fn expect(
     seeds: usize,
     is_fixed: bool,
     without_majority: WithoutMajority,
-) -> usize {
+) -> Option<usize> {
     // Clusters that were founded apart merge later, but until then each accepts writes.
     let needs_majority = without_majority == WithoutMajority::Refuse;
     let Some(expect) = checker.count(EXPECT, 1..=NODES_MAX) else {
-        if needs_majority && seeds > 0 {
+        if needs_majority && !is_fixed {
             let example = "expect = N to [cluster], the number of nodes that start together: with \
-                           without_majority = \"refuse\", a minority must not found a cluster";
+                           without_majority = \"refuse\", a node must know how many nodes are a majority";
             checker.require(EXPECT, example);
         }
-        return 1;
+        return None;
     };
     if is_fixed {
         let remedy = "remove it: a node does not wait for fixed members";
@@ -137,7 +138,7 @@ fn expect(
                       start together";
         checker.refuse(EXPECT, Fault::Contradiction { relation, other, remedy });
     }
-    expect
+    Some(expect)
 }
 
 fn members(

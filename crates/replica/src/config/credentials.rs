@@ -15,7 +15,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::{Layers, Text};
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, NodeSection, WithoutMajority, host, node};
+use super::{Config, NodeSection, host, node};
 
 const TLS_CERT: &str = "tls.cert";
 
@@ -83,14 +83,11 @@ impl Config {
     ///
     /// # Errors
     /// The certificate is for another node than `node.name`, or for a node that is not in
-    /// `cluster.members`; or a setting is missing that members agreed at run time need.
+    /// `cluster.members`.
     pub fn check_start(&self, certificate: &NodeName) -> Result<(), ConfigError> {
         let mut checker = Checker::new(&self.layers);
         if self.cluster.is_fixed() && self.replication.copies != Copies::All {
             checker.refuse("replication.mode", Fault::FixedMembers);
-        }
-        if !self.cluster.is_fixed() {
-            self.check_agreed(&mut checker);
         }
         match &self.node.name {
             Some(name) if name != certificate => {
@@ -103,16 +100,6 @@ impl Config {
             }
         }
         ConfigError::check(checker.into_problems())
-    }
-
-    /// Checks the settings of a node whose members are agreed at run time.
-    fn check_agreed(&self, checker: &mut Checker<'_>) {
-        let refuses = self.cluster.without_majority == WithoutMajority::Refuse;
-        if refuses && self.node.data_dir.is_none() {
-            let example = "expect = N to [cluster], or node.data_dir: with without_majority = \
-                           \"refuse\", a restarted node must know how many nodes are a majority";
-            checker.require("cluster.expect", example);
-        }
     }
 
     fn refused_identity(&self, error: IdentityError) -> ConfigError {

@@ -27,8 +27,8 @@ pub struct NodeSection {
     pub name: Option<NodeName>,
     /// Failure domain of this node, such as a rack or a data centre.
     pub zone: Option<String>,
-    /// Folder for the next start. It keeps the revocation list of certificate files, and with
-    /// `without_majority = "refuse"` the members. Each node needs its own.
+    /// Folder for the next start. It keeps the revocation list of certificate files. Each node needs
+    /// its own.
     pub data_dir: Option<PathBuf>,
     /// How long a draining node continues to serve, so that balancers can react.
     pub drain_grace: Duration,
@@ -50,6 +50,7 @@ pub struct ClusterSection {
     /// Number of nodes that must be present to found a cluster; more than half of the nodes that
     /// start together.
     pub expect: usize,
+    pub(crate) is_expect_set: bool,
     /// Largest number of Raft voters: 1, 3 or 5.
     pub voters: usize,
     /// A voter that is silent for this time is replaced.
@@ -58,8 +59,8 @@ pub struct ClusterSection {
     pub return_within: Duration,
     /// Behaviour of a node that does not reach a majority of the members.
     pub without_majority: WithoutMajority,
-    /// Whether a node leaves the load balancer when its visitors prove that the network is split,
-    /// and that a larger side serves them.
+    /// Whether a node leaves the load balancer when its visitors prove that a larger side of a split
+    /// serves them. With a Redis port or a store, it also does while most nodes are silent.
     pub withdraw_when_split: bool,
     /// Names and addresses of all members, including this node, if the configuration fixes them.
     /// Empty if they are agreed at run time.
@@ -78,7 +79,8 @@ impl ClusterSection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WithoutMajority {
-    /// Accept writes. Users notice nothing, but both sides of a network partition accept writes.
+    /// Accept writes, unless the node [withdraws](ClusterSection::withdraw_when_split). Both halves
+    /// of a network partition may accept writes.
     Serve,
     /// Refuse writes and report it on `/health`. Only one side of a network partition accepts
     /// writes.

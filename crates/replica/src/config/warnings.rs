@@ -6,17 +6,13 @@ use transport::exposed_permissions;
 
 use super::error::{Fault, Problem};
 use super::source::{Layers, Text, is_variable, variable, variable_problem};
-use super::{Address, Config, Memory, WithoutMajority, cluster, limits, memory, resp, secret};
+use super::{Address, Config, Memory, cluster, limits, memory, resp, secret};
 
 /// The file that `replica-node` reads without being asked. The library does not.
 const USUAL_FILE: &str = "node.toml";
 
 pub(crate) const EMPTY_SEEDS: &str = "REPLICA__CLUSTER__SEEDS is empty, so this node looks for no \
     other node: set cluster.seeds to a DNS name of all nodes, or for a single node to its own address";
-
-const REFUSE_WITHOUT_NAME: &str = "cluster.without_majority = \"refuse\" needs names that last, but \
-    this node draws a new one at each start, so crashes can leave the cluster without a majority \
-    until an operator recovers it: give each node its own node.name, or set persistence.dir";
 
 impl Config {
     /// One line for each doubtful setting, with its remedy. A start logs them.
@@ -32,11 +28,6 @@ impl Config {
         }
         if self.has_empty_seeds_variable() {
             warnings.push(EMPTY_SEEDS.to_owned());
-        }
-        // With `persistence.dir`, a node takes the name of its folder. `node.data_dir` keeps none.
-        let forgets_name = self.has_arbitrary_name() && self.persistence.dir.is_none();
-        if forgets_name && self.cluster.without_majority == WithoutMajority::Refuse {
-            warnings.push(REFUSE_WITHOUT_NAME.to_owned());
         }
         warnings
     }

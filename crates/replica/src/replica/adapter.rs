@@ -65,11 +65,17 @@ impl Replica {
         self.shared.membership.as_ref().is_some_and(MembershipHandle::lacks_logs)
     }
 
-    /// True if this node refuses writes, so that other nodes may have prolonged the session `id`.
+    /// From now on, this node guards the writes of clients that have no version token.
+    #[doc(hidden)]
+    pub fn serve_without_tokens(&self) {
+        self.shared.driver.serve_without_tokens();
+    }
+
+    /// True if this node has withdrawn. It lets ends pass, but no new session.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_minority(&self, id: &SessionId) -> bool {
-        self.shared.driver.is_minority(id.key())
+    pub fn is_withdrawn(&self) -> bool {
+        self.shared.driver.withdrawal_reason().is_some()
     }
 
     /// For a logout with an id that a parallel request has replaced: ends the session that

@@ -9,7 +9,9 @@ pub use ::keyspace::{
 };
 use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
 use parking_lot::Mutex;
-use protocol::{Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
+use protocol::{
+    Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
+};
 use session::{Incarnation, SessionKey, Time};
 use tokio::sync::broadcast::Receiver;
 
@@ -124,10 +126,7 @@ impl Host for Replica {
 
     fn register(&self, keyspace: WeakKeyspace<Self>) {
         self.shared.keyspace.keyspace.get_or_init(|| keyspace);
-    }
-
-    fn local_time(&self) -> Time {
-        self.shared.driver.clock.now()
+        self.serve_without_tokens();
     }
 
     fn cluster_time(&self) -> Time {
@@ -146,12 +145,14 @@ impl Host for Replica {
         self.shared.driver.may_restore_sessions()
     }
 
-    fn is_minority(&self, key: SessionKey) -> bool {
-        self.shared.driver.is_minority(key)
-    }
-
-    fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R> {
-        self.shared.driver.read_own_copies(key, read)
+    fn read_own_copies<R>(
+        &self,
+        key: SessionKey,
+        copy_use: CopyUse,
+        now: Time,
+        read: impl FnOnce(OwnCopies<'_>) -> R,
+    ) -> std::result::Result<R, ReasonToAsk> {
+        self.shared.driver.read_own_copies(key, copy_use, now, read)
     }
 
     fn is_own_process(&self, process: Incarnation) -> bool {

@@ -165,17 +165,17 @@ impl Repository {
     /// a node cannot give, or that is meant for other devices, which the other side goes on serving.
     // Rule withdraw-on-proof (G13).
     pub(crate) fn refuse_if_withdrawn(&self) -> Result<(), Failure> {
-        if self.driver.is_withdrawn() {
-            return Err(Failure::unavailable(Some(UnavailableReason::Withdrawn)));
+        match self.driver.withdrawal_reason() {
+            Some(reason) => Err(Failure::unavailable(Some(reason))),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// A withdrawn node knows that the other side lacks its commit, even if its view has no such
     /// owner any more. So its report always misses a node.
     // Rule withdraw-on-proof (G13).
     pub(super) fn count_other_side(&self, report: AckReport) -> AckReport {
-        if report.is_reached() && self.driver.is_withdrawn() {
+        if report.is_reached() && self.driver.withdrawal_reason().is_some() {
             return AckReport { asked: report.got.saturating_add(1), ..report };
         }
         report

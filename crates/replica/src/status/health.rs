@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use protocol::UnavailableReason;
 
 use crate::cluster::clock::wrong_clock;
-use crate::cluster::majority::MAJORITY_REMEDY;
 use crate::replica::Replica;
 use crate::status::risks::{Risk, RiskKind, find_risks};
 
@@ -59,10 +58,9 @@ impl Health {
             UnavailableReason::WrongClock { cluster_ahead_ms, members } => {
                 Self::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) }
             }
-            UnavailableReason::NoMajority { .. } => Self::Unhealthy {
-                reason: with(lockout).unwrap_or_else(|| format!("{cause} {MAJORITY_REMEDY}")),
-            },
-            UnavailableReason::Withdrawn => {
+            UnavailableReason::NoMajority { .. }
+            | UnavailableReason::Outnumbered { .. }
+            | UnavailableReason::Withdrawn => {
                 let risk = risks.iter().find(|risk| risk.kind == RiskKind::Withdrawn);
                 let message = risk.map_or_else(|| cause.to_string(), |risk| risk.message.clone());
                 Self::Unhealthy { reason: with(lockout).unwrap_or(message) }

@@ -262,8 +262,8 @@ fn members_are_fixed_or_found_by_seeds() {
     assert_eq!(
         seeds("seeds = [\"a:1\"], without_majority = \"refuse\"").unwrap_err(),
         "configuration: cluster.expect is missing; add expect = N to [cluster], the number of \
-         nodes that start together: with without_majority = \"refuse\", a minority must not found \
-         a cluster"
+         nodes that start together: with without_majority = \"refuse\", a node must know how many \
+         nodes are a majority"
     );
     assert_eq!(
         seeds("seeds = [\"a:1\", \"b:1\"], expect = 1, without_majority = \"refuse\"").unwrap_err(),

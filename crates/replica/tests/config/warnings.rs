@@ -45,26 +45,6 @@ fn an_srv_name_among_the_seeds_is_named() {
     assert_eq!(config.unwrap().warnings(), [expected]);
 }
 
-#[test]
-fn refusing_without_a_majority_needs_a_name_that_lasts() {
-    let secret = format!("secret = '{}'", generate_secret());
-    let refuse = "without_majority = 'refuse', expect = 3";
-    for (cluster, other, count) in [
-        (format!("{secret}, {refuse}"), "", 1),
-        (format!("{secret}, {refuse}"), "node.data_dir = 'data'", 1),
-        (format!("{secret}, {refuse}"), "node.name = 'n1'", 0),
-        (format!("{secret}, {refuse}"), "persistence.dir = 'sessions'", 0),
-        // A certificate file has the name.
-        (format!("name = 'a', {refuse}"), "", 0),
-        (secret.clone(), "", 0),
-    ] {
-        let text = format!("cluster = {{ seeds = 'app', {cluster} }}\n{other}");
-        let warnings = read(&text).unwrap().warnings();
-        assert_eq!(warnings.len(), count, "{text}: {warnings:?}");
-        assert!(warnings.iter().all(|it| it.contains("its own node.name")), "{warnings:?}");
-    }
-}
-
 #[cfg(unix)]
 #[test]
 fn secrets_work_as_docker_and_kubernetes_mount_them() {

@@ -92,10 +92,7 @@ fn check_group(
     applications: &[Application],
 ) -> Result<ScenarioReport> {
     let expect = NODES.to_string();
-    let mut variables = vec![
-        ("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse"),
-        ("REPLICA__CLUSTER__EXPECT", &expect),
-    ];
+    let mut variables = vec![("REPLICA__CLUSTER__EXPECT", expect.as_str())];
     variables.extend(wait_max.map(|value| ("REPLICA__RESP__WAIT_MAX", value)));
     // Links that only work or are cut draw no random numbers.
     let setup = Setup { variables: &variables, proxy_seed: Some(0), ..Setup::default() };

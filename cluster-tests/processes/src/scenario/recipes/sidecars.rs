@@ -23,8 +23,6 @@ const PROXIED: usize = 0;
 
 pub(in crate::scenario) fn haproxy_with_sidecars(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let variables = &[
-        ("REPLICA__CLUSTER__WITHOUT_MAJORITY", "refuse"),
-        ("REPLICA__CLUSTER__EXPECT", &NODES.to_string()),
         // The harness reads `/status.json`.
         ("REPLICA__APP__CONTRACT", "true"),
     ];
@@ -74,7 +72,7 @@ pub(in crate::scenario) fn haproxy_with_sidecars(run: &ScenarioRun<'_>) -> Resul
 
     expect("all are well", &[0, 1, 2])?;
     cluster.cut_off(2)?;
-    expect("a node refuses", &[0, 1])?;
+    expect("a node withdraws", &[0, 1])?;
     cluster.heal_network()?;
     statuses[0].store(500, Ordering::Relaxed);
     expect("the node is back, and an application fails", &[1, 2])?;

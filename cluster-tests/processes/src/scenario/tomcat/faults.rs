@@ -1,9 +1,9 @@
 //! Nodes and Tomcats that hang, crash and restart.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use parking_lot::RwLock;
 
 use super::logins::log_in_by_form;
@@ -21,10 +21,6 @@ const USERS: usize = 6;
 
 /// Pause between two requests of a user.
 const THINK_TIME: Duration = Duration::from_millis(250);
-
-/// A write waits at least this long for a silent node, and then succeeds without it. So only a
-/// slower write may be missing on the next Tomcat, and only for a while.
-const SLOW_NODE_WAIT: Duration = Duration::from_millis(250);
 
 /// Stands for no Tomcat.
 const NONE: usize = NODES;
@@ -78,8 +74,9 @@ pub(super) fn a_node_without_a_majority_signs_nobody_out(site: &mut Site) -> Res
     wait_until("the last node refuses writes", refuses)?;
     for path in ["get?k=user", "logout"] {
         expect_unavailable(&unknown.get(0, path)?)?;
+        expect_unavailable(&held.get(0, path)?)?;
     }
-    held.expect(0, "get?k=user", "max")
+    Ok(())
 }
 
 pub(super) fn expect_unavailable(response: &Response) -> Result<()> {
@@ -129,15 +126,12 @@ pub(super) fn crash_and_rolling_restart(
         crash(site, balancer)?;
         (0..NODES).rev().take(restarts).try_for_each(|node| restart(site, balancer, node))
     });
-    let mut late = 0;
     for visits in visits {
         let visits = visits?;
         report.sessions += 1;
         report.writes += visits.written;
         report.in_flight += visits.broken;
-        late += visits.late;
     }
-    report.note(format!("{late} writes went on without a slow node, and were read late there"));
     result
 }
 
@@ -147,11 +141,8 @@ struct Visits {
     written: u64,
     /// Requests that the crash has broken.
     broken: u64,
-    /// Writes that had gone on without a slow node, and reached it later.
-    late: u64,
-    /// The value of the last write that was answered, and how long it took.
+    /// The value of the last write that was answered.
     last: usize,
-    last_took: Duration,
 }
 
 impl Visits {
@@ -159,25 +150,17 @@ impl Visits {
     /// a request; the outer one means a wrong answer.
     fn write(&mut self, browser: &mut Browser, node: usize, value: usize) -> Result<Result<()>> {
         let last = self.last;
-        let is_current = |found: &str| found.parse().is_ok_and(|found: usize| found >= last);
         let found = match browser.text(node, "get?k=visits") {
             Ok(found) => found,
             Err(error) => return Ok(Err(error)),
         };
-        if !is_current(&found) {
-            let stale = format!("Tomcat {node} has {found:?} after the write of {last}");
-            ensure!(found != "nobody" && self.last_took >= SLOW_NODE_WAIT, stale);
-            let has_arrived = || browser.text(node, "get?k=visits").is_ok_and(|it| is_current(&it));
-            wait_until("the write arrives", has_arrived).context(stale)?;
-            self.late += 1;
-        }
-        let sent = Instant::now();
+        let is_current = found.parse().is_ok_and(|found: usize| found >= last);
+        ensure!(is_current, "Tomcat {node} has {found:?} after the write of {last}");
         if let Err(error) = browser.text(node, &format!("set?k=visits&v={value}")) {
             return Ok(Err(error));
         }
         self.written += 1;
         self.last = value;
-        self.last_took = sent.elapsed();
         Ok(Ok(()))
     }
 }

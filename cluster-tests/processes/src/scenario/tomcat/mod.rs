@@ -54,7 +54,8 @@ pub(super) fn tomcat(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     if has_outages {
         checks.extend(checks![
             outages::a_tomcat_catches_up_after_its_node_has_paused,
-            outages::both_sides_of_a_split_serve_and_then_merge,
+            outages::a_short_stall_loses_no_write,
+            outages::a_tomcat_that_is_cut_off_serves_nothing_old,
             outages::sessions_survive_a_full_stop_only_with_persistence,
         ]);
     }

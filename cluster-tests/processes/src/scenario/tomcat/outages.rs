@@ -1,12 +1,14 @@
 //! What the table of guarantees says of a pause, a split and a full stop, with the default settings.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 
 use super::faults::expect_unavailable;
 use super::site::{Browser, NODES, Site};
 use crate::cluster::{Nodes as _, members};
 use crate::scenario::load_test::start_founders;
-use crate::wait::{TIMEOUT, wait_for};
+use crate::wait::{IsOver, TIMEOUT, in_background, run_for, wait_for};
 
 /// The node that pauses or is cut off.
 const VICTIM: usize = 2;
@@ -37,29 +39,39 @@ pub(super) fn a_tomcat_catches_up_after_its_node_has_paused(site: &mut Site) -> 
     site.cluster.wait_for_full_copies()
 }
 
-pub(super) fn both_sides_of_a_split_serve_and_then_merge(site: &mut Site) -> Result<()> {
+pub(super) fn a_short_stall_loses_no_write(site: &mut Site) -> Result<()> {
+    let mut browser = log_in_everywhere(site, "uli")?;
+    site.cluster.pause(VICTIM)?;
+    let resume = |_, _: IsOver<'_>| {
+        run_for(Duration::from_millis(500));
+        site.cluster.resume(VICTIM)
+    };
+    let (mut resumed, result) = in_background(1, resume, || {
+        browser.expect(0, "set?k=user&v=una", "uli")?;
+        browser.expect(VICTIM, USER, "una")
+    });
+    resumed.remove(0).and(result)
+}
+
+pub(super) fn a_tomcat_that_is_cut_off_serves_nothing_old(site: &mut Site) -> Result<()> {
     let mut writes = log_in_everywhere(site, "quin")?;
     let mut leaves = log_in_everywhere(site, "rae")?;
 
     let cluster = &site.cluster;
     cluster.cut_off(VICTIM)?;
-    cluster.wait_until("each side is a cluster", || cluster.all(|it| members(it).len() < NODES))?;
-    cluster.wait_until_connected()?;
     writes.expect(0, "set?k=user&v=quy", "quin")?;
-    writes.expect(VICTIM, USER, "quin")?;
     leaves.clone().expect(0, "logout", "null")?;
-    leaves.expect(VICTIM, USER, "rae")?;
-    let mut of_majority = site.log_in(0, "sam")?;
-    let mut of_minority = site.log_in(VICTIM, "tia")?;
-    of_majority.expect(VICTIM, USER, GUEST)?;
-    of_minority.expect(0, USER, GUEST)?;
+    let mut arrives = site.log_in(0, "sam")?;
+    for browser in [&mut writes, &mut leaves, &mut arrives] {
+        expect_unavailable(&browser.get(VICTIM, USER)?)?;
+    }
+    expect_unavailable(&site.browser("shop").get(VICTIM, "login?user=tia")?)?;
 
     cluster.heal_network()?;
     for node in 0..NODES {
-        wait_for_user(&writes, node, "quin", "quy")?;
-        wait_for_user(&leaves, node, "rae", GUEST)?;
-        wait_for_user(&of_majority, node, GUEST, "sam")?;
-        wait_for_user(&of_minority, node, GUEST, "tia")?;
+        for (browser, user) in [(&writes, "quy"), (&leaves, GUEST), (&arrives, "sam")] {
+            wait_for_user(browser, node, user)?;
+        }
     }
     cluster.wait_for_full_copies()
 }
@@ -94,15 +106,15 @@ fn restart_all_nodes(site: &mut Site) -> Result<()> {
 fn log_in_everywhere(site: &Site, user: &str) -> Result<Browser> {
     let browser = site.log_in(0, user)?;
     for node in 0..NODES {
-        wait_for_user(&browser, node, GUEST, user)?;
+        wait_for_user(&browser, node, user)?;
     }
     Ok(browser)
 }
 
-/// Until a Tomcat names the `current` user, it may only name the `stale` one or answer 503.
-fn wait_for_user(browser: &Browser, node: usize, stale: &str, current: &str) -> Result<()> {
+/// Until a Tomcat names the `current` user, it may only answer 503.
+fn wait_for_user(browser: &Browser, node: usize, current: &str) -> Result<()> {
     let poll = || match browser.clone().get(node, USER) {
-        Ok(page) if page.status == 503 || (page.status == 200 && page.body == stale) => None,
+        Ok(page) if page.status == 503 => None,
         answer => Some(answer),
     };
     let page = wait_for(&format!("Tomcat {node} answers {current:?}"), poll)??;

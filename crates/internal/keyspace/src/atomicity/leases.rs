@@ -97,8 +97,8 @@ impl<H: Host> Keyspace<H> {
     }
 
     pub(crate) fn is_lease_wanted(&self, lease: &Lease) -> bool {
-        let is_signed = self.host().read_own_copies(lease.record, |node| {
-            Some(record::elements(node.store().session(lease.record)?).next().is_some())
+        let is_signed = self.peek_shard(lease.record, |copies| {
+            Some(record::elements(copies.store().session(lease.record)?).next().is_some())
         });
         // A node without a copy sees no signatures, and must guess. It yields once in each period,
         // even if each of its leases is shorter than a period.
@@ -112,8 +112,8 @@ impl<H: Host> Keyspace<H> {
     }
 
     pub(crate) fn has_lease_ended(&self, lease: RecordId) -> bool {
-        self.host().read_own_copies(lease, |node| {
-            matches!(node.store().get(lease), Some(StateRef::Ended(_)))
+        self.peek_shard(lease, |copies| {
+            matches!(copies.store().get(lease), Some(StateRef::Ended(_)))
         }) == Some(true)
     }
 
@@ -136,7 +136,6 @@ impl<H: Host> Keyspace<H> {
         skips_backups: bool,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Lease>> {
-        // The look-ups of the lease count towards the command's wait for silent peers (rule N6).
         let mut keys = self.plain().for_command(self.arrived(), false);
         keys.scope.skips_backups = skips_backups;
         let name = format!("{LEASE_PREFIX}{}", hash.as_str());
@@ -156,7 +155,7 @@ impl<H: Host> Keyspace<H> {
         let mut last_seen = yielded_at.unwrap_or(first_seen);
         let mut next_probe = first_seen + self.usual_lease_time();
         while is_wanted() {
-            self.require_majority(hash.0.key())?;
+            self.refuse_if_withdrawn(hash.0.key())?;
             // A node without a copy of the lease tries to create one while it fetches the present
             // one. If it waited for the fetch, it would lose each race.
             let is_held = self
@@ -268,11 +267,10 @@ impl<H: Host> Keyspace<H> {
     /// silent owner by itself. Without these writes, the next step would wait for the same crashed
     /// node again.
     fn probe_owners(&self, hash: &KeyHash, lease: Option<RecordId>) {
-        let of_key = self.read_local_key(hash, |local| Some(local.iter().next()?.0));
+        let of_key = self.peek_key(hash, |local| Some(local.iter().next()?.0));
         for id in of_key.into_iter().chain(lease) {
-            let record = self
-                .host()
-                .read_own_copies(id, |node| Record::new(id, node.store().session(id)?.clone()));
+            let record =
+                self.peek_shard(id, |copies| Record::new(id, copies.store().session(id)?.clone()));
             if let Some(Some(record)) = record
                 && let Some(name) = record.data.attributes.register(RECORD_IDENTITY)
             {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::CopyUse;
 use session::{Slot, Time};
 use tokio::task::coop::consume_budget;
 
@@ -73,7 +74,7 @@ impl<H: Host> Keyspace<H> {
         let mut counts: BTreeMap<u8, KeyCount> = BTreeMap::new();
         let now = self.now();
         for slot in 0..Slot::COUNT {
-            self.read_local_slot(slot, |local| {
+            self.read_local_slot(slot, CopyUse::Hint, |local| {
                 // A key may have several records.
                 let mut expiries = BTreeMap::new();
                 for (_, data) in local.iter() {

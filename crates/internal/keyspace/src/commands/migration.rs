@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::CopyUse;
 use session::Slot;
 use tokio::task::coop::consume_budget;
 
@@ -26,10 +27,10 @@ impl<H: Host> Keyspace<H> {
     pub async fn used_databases(&self) -> BTreeSet<u8> {
         let mut used = BTreeSet::new();
         for slot in 0..Slot::COUNT {
-            let is_complete = self.read_local_slot(slot, |local| {
+            let is_complete = self.read_local_slot(slot, CopyUse::Answer, |local| {
                 let records = local.iter().filter_map(|(_, it)| Key::of(it));
                 used.extend(records.map(|key| key.database).filter(|it| *it < DATABASES));
-                !local.may_lack() && local.are_current(self.now())
+                !local.may_lack()
             });
             if is_complete != Some(true) {
                 return (0..DATABASES).collect();
@@ -42,7 +43,7 @@ impl<H: Host> Keyspace<H> {
     /// True if this node has a record of a client's key. It asks no other node.
     pub async fn holds_keys(&self) -> bool {
         for slot in 0..Slot::COUNT {
-            let is_held = self.read_local_slot(slot, |local| {
+            let is_held = self.read_local_slot(slot, CopyUse::Hint, |local| {
                 let mut records = local.iter().filter_map(|(_, it)| Key::of(it));
                 records.any(|key| key.database < DATABASES)
             });

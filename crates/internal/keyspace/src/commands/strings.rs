@@ -1,7 +1,5 @@
 //! Commands for strings.
 
-use std::time::Duration;
-
 use protocol::{Commit, is_past_provisional_expiry};
 use session::{Edit, Time};
 
@@ -31,7 +29,7 @@ enum LocalString<'a> {
 }
 
 impl<'a> LocalString<'a> {
-    fn of<H: Host>(key: Key<'_>, local: &'a LocalRecords<'_, H>) -> Self {
+    fn of(key: Key<'_>, local: &'a LocalRecords<'_>) -> Self {
         let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
         match (records.next(), records.next()) {
             (Some((id, data)), None)
@@ -40,9 +38,7 @@ impl<'a> LocalString<'a> {
             {
                 Self::OnlyRecord(id, data)
             }
-            (None, _) if !local.may_lack() && !local.may_have_missed(Duration::ZERO) => {
-                Self::Absent
-            }
+            (None, _) if !local.may_lack() => Self::Absent,
             (Some(_) | None, _) => Self::Unknown,
         }
     }
@@ -58,8 +54,7 @@ impl<H: Host> Keyspace<H> {
             // Rule confirm-provisional (Q7).
             LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
             LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
-                let is_certain = !local.may_lack() && !local.may_have_missed(Duration::ZERO);
-                is_certain.then(|| reply(None))
+                (!local.may_lack()).then(|| reply(None))
             }
             LocalString::OnlyRecord(_, data) if self.must_note_read(data) => None,
             LocalString::OnlyRecord(_, data) => Some(reply(Some(record::string(data)))),

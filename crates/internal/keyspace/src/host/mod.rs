@@ -11,7 +11,9 @@ pub(crate) mod sessions;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::{Ack, Commit, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage};
+use protocol::{
+    Ack, Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
+};
 use session::{Edit, Incarnation, SessionKey, SessionLimits, Time, UserName};
 use tokio::sync::broadcast::Receiver;
 
@@ -23,11 +25,9 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// The part of its configuration that concerns keys. It never changes.
     fn settings(&self) -> Settings;
 
-    /// Hands the node its keyspace, so that the commands of operators can reach the keys.
+    /// Hands the node its keyspace, so that the commands of operators can reach the keys. From now
+    /// on, the node has clients without tokens.
     fn register(&self, keyspace: WeakKeyspace<Self>);
-
-    /// The time of this process, which a [`Node`] takes.
-    fn local_time(&self) -> Time;
 
     /// The time of the cluster, by which keys expire.
     fn cluster_time(&self) -> Time;
@@ -41,11 +41,15 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// True while sessions may yet return from a log.
     fn may_restore_sessions(&self) -> bool;
 
-    /// See [`Node::is_minority`]. It asks the shard of `key`.
-    fn is_minority(&self, key: SessionKey) -> bool;
-
-    /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
-    fn read_own_copies<R>(&self, key: SessionKey, read: impl FnOnce(&Node) -> R) -> Option<R>;
+    /// Calls `read` under the lock of a shard, unless there is a reason to ask other nodes for the
+    /// slot of `key`. `now` is the cluster time.
+    fn read_own_copies<R>(
+        &self,
+        key: SessionKey,
+        copy_use: CopyUse,
+        now: Time,
+        read: impl FnOnce(OwnCopies<'_>) -> R,
+    ) -> std::result::Result<R, ReasonToAsk>;
 
     /// True for the process of this node.
     fn is_own_process(&self, process: Incarnation) -> bool;

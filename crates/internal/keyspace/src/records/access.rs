@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use protocol::{
-    Ack, ClockState, CommitOutcome, KeyRange, Node, OpenOutcome, RangePage, StateRef,
-    is_past_provisional_expiry,
+    Ack, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
+    StateRef, is_past_provisional_expiry,
 };
 use session::{Edit, RECORD_LIFE_MS_MAX, Time, UserName, VersionVector};
 use tokio::time::Instant;
@@ -30,103 +30,115 @@ pub(crate) struct FoundRecords {
 }
 
 /// This node's copies of the records of one key or one slot.
-pub(crate) struct LocalRecords<'a, H> {
-    host: &'a H,
-    node: &'a Node,
+pub(crate) struct LocalRecords<'a> {
+    copies: OwnCopies<'a>,
     ids: RangeInclusive<RecordId>,
     /// `None` for a whole slot.
     user: Option<&'a UserName>,
 }
 
-impl<H: Host> LocalRecords<'_, H> {
+impl LocalRecords<'_> {
     /// In the order of their ids. A slot may also have sessions that are no records.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (RecordId, &RecordData)> {
-        let sessions = self.node.store().sessions_in(self.ids.clone());
+        let sessions = self.copies.store().sessions_in(self.ids.clone());
         sessions.filter(|(_, it)| self.user.is_none() || it.header.user.as_ref() == self.user)
     }
 
     pub(crate) fn get(&self, id: RecordId) -> Option<&RecordData> {
-        self.node.store().session(id)
-    }
-
-    /// False if this node may have missed writes at this cluster time.
-    // Rule catch-up-after-pause (N7).
-    pub(crate) fn are_current(&self, now: Time) -> bool {
-        !self.node.may_have_missed_writes(self.node.clock().from_cluster(now))
+        self.copies.store().session(id)
     }
 
     /// True if a process outside of the cluster may hold further records.
     pub(crate) fn may_lack(&self) -> bool {
-        self.node.expects_sessions(*self.ids.start(), self.host.local_time())
-    }
-
-    /// True if a command that began `age` ago should ask the other owners for records. They may
-    /// have some from a time in which this node heard from no peer. A minority may miss records at
-    /// any time.
-    pub(crate) fn may_have_missed(&self, age: Duration) -> bool {
-        let now = self.host.local_time();
-        let began = now.minus(age.as_millis() as u64);
-        self.node.is_minority() || self.node.may_have_missed_sessions(*self.ids.start(), began, now)
+        self.copies.may_lack()
     }
 
     /// True if the predecessor of a record was deleted. Such a record does not count, and the sweep
     /// ends it.
     pub(crate) fn continues_deleted(&self, data: &RecordData) -> bool {
         let Some(predecessor) = record::predecessor(data) else { return false };
-        let state = self.node.store().get(predecessor);
+        let state = self.copies.store().get(predecessor);
         matches!(state, Some(StateRef::Ended(end)) if end.reason == DELETED)
     }
 
     pub(crate) fn is_first_owner(&self) -> bool {
-        self.node.owners(*self.ids.start()).first() == Some(&self.node.incarnation())
+        self.copies.is_first_owner()
     }
 
     pub(crate) fn is_clock_right(&self) -> bool {
-        self.node.clock() == ClockState::Right
+        self.copies.is_clock_right()
     }
 }
 
 impl<H: Host> Keyspace<H> {
-    /// Calls `read` under the lock of a shard. `None` if this node may not serve the key alone, or
-    /// if `read` has no answer.
-    pub(crate) fn read_local_key<R>(
+    /// Calls `read` under the lock of a shard, for a command that answers from what it reads at
+    /// `now`. `None` if this node must ask others, or if `read` has no answer.
+    pub(crate) fn read_current_key<R>(
         &self,
         hash: &KeyHash,
-        read: impl FnOnce(&LocalRecords<'_, H>) -> Option<R>,
+        now: Time,
+        read: impl FnOnce(&LocalRecords<'_>) -> Option<R>,
+    ) -> Option<R> {
+        // The stopped clock of a script would hide a pause of the node.
+        let now = if self.scope.now.is_some() { self.host().cluster_time() } else { now };
+        self.read_local_key(hash, CopyUse::Answer, now, read)
+    }
+
+    /// Like [`read_current_key`](Self::read_current_key), where old copies do no harm.
+    pub(crate) fn peek_key<R>(
+        &self,
+        hash: &KeyHash,
+        read: impl FnOnce(&LocalRecords<'_>) -> Option<R>,
+    ) -> Option<R> {
+        self.read_local_key(hash, CopyUse::Hint, self.now(), read)
+    }
+
+    /// The same for the shard of one record. `None` unless this node has its slot.
+    pub(crate) fn peek_shard<R>(
+        &self,
+        id: RecordId,
+        read: impl FnOnce(OwnCopies<'_>) -> R,
+    ) -> Option<R> {
+        self.host().read_own_copies(id, CopyUse::Hint, self.now(), read).ok()
+    }
+
+    fn read_local_key<R>(
+        &self,
+        hash: &KeyHash,
+        copy_use: CopyUse,
+        now: Time,
+        read: impl FnOnce(&LocalRecords<'_>) -> Option<R>,
     ) -> Option<R> {
         // A node that has just become an owner may still lack the edits of its snapshot.
         if self.snapshot(hash).is_some() {
             return None;
         }
-        let host = self.host();
         let ids = hash.record_ids();
-        let user = Some(&hash.0);
-        host.read_own_copies(*ids.start(), |node| read(&LocalRecords { host, node, ids, user }))?
+        let first = *ids.start();
+        let read = |copies: OwnCopies<'_>| read(&LocalRecords { copies, ids, user: Some(&hash.0) });
+        self.host().read_own_copies(first, copy_use, now, read).ok()?
     }
 
-    /// Like [`read_local_key`](Self::read_local_key), for a command that answers from what it reads
-    /// at `now`. Also `None` if this node may have missed writes.
-    pub(crate) fn read_current_key<R>(
-        &self,
-        hash: &KeyHash,
-        now: Time,
-        read: impl FnOnce(&LocalRecords<'_, H>) -> Option<R>,
-    ) -> Option<R> {
-        // The stopped clock of a script would hide a pause of the node.
-        let now = if self.scope.now.is_some() { self.host().cluster_time() } else { now };
-        self.read_local_key(hash, |local| if local.are_current(now) { read(local) } else { None })
-    }
-
-    /// Calls `read` under the lock of a shard. `None` if this node may not serve the slot alone.
+    /// Calls `read` under the lock of a shard. `None` if this node must ask others for the slot.
     pub(crate) fn read_local_slot<R>(
         &self,
         slot: u16,
-        read: impl FnOnce(&LocalRecords<'_, H>) -> R,
+        copy_use: CopyUse,
+        read: impl FnOnce(&LocalRecords<'_>) -> R,
     ) -> Option<R> {
-        let host = self.host();
         let ids = record_ids_of_slot(slot);
-        let user = None;
-        host.read_own_copies(*ids.start(), |node| read(&LocalRecords { host, node, ids, user }))
+        let first = *ids.start();
+        let read = |copies: OwnCopies<'_>| read(&LocalRecords { copies, ids, user: None });
+        self.host().read_own_copies(first, copy_use, self.host().cluster_time(), read).ok()
+    }
+
+    /// Fails while this node has withdrawn. That may last for hours, so no command waits for it to
+    /// end.
+    // Rule withdraw-when-outnumbered (G14).
+    pub(crate) fn refuse_if_withdrawn(&self, id: RecordId) -> Result<()> {
+        let host = self.host();
+        let doubt = host.read_own_copies(id, CopyUse::Answer, host.cluster_time(), |_| ());
+        if doubt == Err(ReasonToAsk::Withdrawn) { Err(KeyspaceError::NotReady) } else { Ok(()) }
     }
 
     /// The records of a database with these ids, from the nodes that may have some.
@@ -173,7 +185,7 @@ impl<H: Host> Keyspace<H> {
         // Rule sole-session (D14).
         let skips_backups = self.scope.skips_backups
             && !self.inner.settings.ack_required
-            && self.read_local_key(&hash, |local| Some(local.is_first_owner())) != Some(true);
+            && self.peek_key(&hash, |local| Some(local.is_first_owner())) != Some(true);
         let level = if skips_backups { Ack::Local } else { Ack::All };
         let session =
             NewSession { key: id, user: hash.0, life_ms: RECORD_LIFE_MS_MAX, edits, level };

@@ -145,12 +145,7 @@ impl LargeSet {
     /// Makes an entry of the wanted records, and of those that an addition may use: the newest, the
     /// newest with room, and the empty ones. `None` if the records differ in kind, or if one of
     /// them no longer counts. Only all records together tell what such a key holds.
-    fn select<H: Host>(
-        &self,
-        wanted: &Wanted,
-        local: &LocalRecords<'_, H>,
-        now: Time,
-    ) -> Option<Entry> {
+    fn select(&self, wanted: &Wanted, local: &LocalRecords<'_>, now: Time) -> Option<Entry> {
         let kind = self.summaries.first()?.kind?;
         let mut selected = Vec::new();
         let mut newest: Option<&Summary> = None;

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::pin::pin;
 
 use futures_util::FutureExt as _;
-use protocol::is_past_provisional_expiry;
+use protocol::{CopyUse, is_past_provisional_expiry};
 use session::Time;
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use crate::Keyspace;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::sessions::{KeyHash, RecordData, RecordId, record_ids_of_slot};
 use crate::layout::record::{self, Record};
-use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN, WAIT_STEPS};
 use crate::meaning::entry::Entry;
 use crate::records::access::{FoundRecords, LocalRecords};
 use crate::types::{Key, Kind};
@@ -34,11 +35,7 @@ pub(crate) enum Needs {
 }
 
 impl FoundRecords {
-    fn among<H: Host>(
-        local: &LocalRecords<'_, H>,
-        now: Time,
-        is_wanted: impl Fn(&RecordData) -> bool,
-    ) -> Self {
+    fn among(local: &LocalRecords<'_>, now: Time, is_wanted: impl Fn(&RecordData) -> bool) -> Self {
         let mut records = Vec::new();
         for (id, data) in local.iter() {
             if is_wanted(data) && !local.continues_deleted(data) {
@@ -51,7 +48,7 @@ impl FoundRecords {
     /// This node's records of a key. `None` if only a fetch can tell whether one of them has
     /// expired.
     // Rule confirm-provisional (Q7).
-    fn of_key<H: Host>(local: &LocalRecords<'_, H>, now: Time) -> Option<Self> {
+    fn of_key(local: &LocalRecords<'_>, now: Time) -> Option<Self> {
         let found = Self::among(local, now, |_| true);
         let is_unsure = found.records.iter().any(|it| is_past_provisional_expiry(&it.data, now));
         if is_unsure { None } else { Some(found) }
@@ -61,14 +58,6 @@ impl FoundRecords {
     // Rule unknown-is-not-absent (V16).
     fn is_enough(&self, needs: Needs) -> bool {
         !self.may_lack || needs == Needs::AnyRecord && !self.records.is_empty()
-    }
-
-    /// True if the key has no record, or has expired. The end of one record can take others with
-    /// it, even those without an expiry.
-    fn is_missing_or_expired(&self, now: Time) -> bool {
-        let ended = self.records.iter().filter(|record| record.end() <= now).count();
-        ended == self.records.len()
-            || ended > 0 && Entry::new(self.records.clone(), now).has_expired
     }
 
     /// The time at which to evaluate the records: `now`, or just before the first record that has
@@ -85,13 +74,12 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn keys_in(&self, database: u8, slot: u16) -> Result<Vec<(Vec<u8>, Kind)>> {
         let namespace = record::namespace(database);
         let found = loop {
-            self.require_majority(*record_ids_of_slot(slot).start())?;
             let now = self.now();
-            let local = self.read_local_slot(slot, |local| {
+            let local = self.read_local_slot(slot, CopyUse::Answer, |local| {
                 let is_wanted = |data: &RecordData| record::is_in_namespace(data, &namespace);
-                local.are_current(now).then(|| FoundRecords::among(local, now, is_wanted))
+                FoundRecords::among(local, now, is_wanted)
             });
-            let found = match local.flatten() {
+            let found = match local {
                 Some(found) if !found.may_lack => found,
                 Some(_) | None => self.fetch(database, record_ids_of_slot(slot)).await?,
             };
@@ -120,10 +108,6 @@ impl<H: Host> Keyspace<H> {
         self.in_time(async {
             loop {
                 let Lookup { entry, is_certain } = self.look_up(key, needs).await?;
-                // The majority may have created or prolonged the key, unless its deletion is final.
-                if !is_certain || !(entry.exists() || entry.is_write_blocked) {
-                    self.require_majority(KeyHash::of(key).0.key())?;
-                }
                 if is_certain {
                     self.note_read(&entry);
                     return Ok(entry);
@@ -134,17 +118,17 @@ impl<H: Host> Keyspace<H> {
         .await
     }
 
-    /// Fails while this node refuses writes for lack of a majority. That may last for hours, so no
-    /// command waits for it to end.
-    // Rule unknown-is-not-absent (V16).
-    pub(crate) fn require_majority(&self, id: RecordId) -> Result<()> {
-        if self.host().is_minority(id) { Err(KeyspaceError::NotReady) } else { Ok(()) }
-    }
-
     /// Gives up on a read before the client does. Every command begins with a read, so a slow read
     /// does not lead to a late write.
     pub(crate) async fn in_time<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
-        timeout(self.inner.settings.wait_max, read).await.unwrap_or(Err(KeyspaceError::NotReady))
+        let mut read = pin!(read);
+        for _ in 0..WAIT_STEPS {
+            if let Ok(result) = timeout(self.inner.settings.wait_max / WAIT_STEPS, &mut read).await
+            {
+                return result;
+            }
+        }
+        Err(KeyspaceError::NotReady)
     }
 
     /// Unlike [`entry`](Self::entry), it does not wait for processes outside of the cluster.
@@ -158,17 +142,7 @@ impl<H: Host> Keyspace<H> {
             return Ok(Lookup { entry, is_certain: true });
         }
         let now = self.now();
-        let mut may_have_missed = false;
-        let mut local = self.read_current_key(&hash, now, |local| {
-            let found = FoundRecords::of_key(local, now)?;
-            may_have_missed = found.is_missing_or_expired(now)
-                && !found.may_lack
-                && local.may_have_missed(self.arrived().elapsed());
-            Some(found)
-        });
-        if may_have_missed {
-            local = Box::pin(self.fetch_missed(key.database, &hash)).await;
-        }
+        let mut local = self.read_current_key(&hash, now, |local| FoundRecords::of_key(local, now));
         // Even an owner may lack a write of this batch, because it forwards the creation of a key
         // that must be absent (rule D14).
         if let Some(found) = &local
@@ -187,21 +161,6 @@ impl<H: Host> Keyspace<H> {
         let entry = Entry::new(found.records, time);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
-    }
-
-    /// Asks the other owners for a key that is missing or expired on this node. If they do not
-    /// answer within half of `resp.wait_max`, this node's records count, so that the command does
-    /// not fail.
-    // Rule ask-after-silence (N6).
-    async fn fetch_missed(&self, database: u8, hash: &KeyHash) -> Option<FoundRecords> {
-        let fetch = self.fetch_once(database, hash.record_ids());
-        // The deadline counts from the arrival, because a command may look up several times.
-        let until = self.arrived() + self.inner.settings.wait_max / 2;
-        if let Ok(Ok(found)) = timeout_at(until, fetch).await {
-            return Some(found);
-        }
-        let now = self.now();
-        self.read_current_key(hash, now, |local| FoundRecords::of_key(local, now))
     }
 
     /// Like [`fetch`](Self::fetch), but a script or transaction finds its own writes.
@@ -223,7 +182,7 @@ impl<H: Host> Keyspace<H> {
                 Err(KeyspaceError::NotReady) if !self.host().is_closed() => {}
                 fetched => return fetched,
             }
-            self.require_majority(*ids.start())?;
+            self.refuse_if_withdrawn(*ids.start())?;
             sleep(LOOKUP_RETRY_INTERVAL).await;
         }
     }

@@ -61,7 +61,7 @@ impl<H: Host> Keyspace<H> {
             self.close_snapshot(hash);
             wait_for_commits(&earlier).await;
         }
-        if self.host().read_own_copies(hash.0.key(), |_| ()).is_some() {
+        if self.peek_shard(hash.0.key(), |_| ()).is_some() {
             return None;
         }
         // Writes that end during the fetch must find the snapshot.

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::StreamExt as _;
+use protocol::CopyUse;
 use session::{SKEW_MS_MAX, Slot, Time};
 use tokio::time::MissedTickBehavior;
 
@@ -71,7 +72,7 @@ struct Due {
 impl<H: Host> Keyspace<H> {
     fn find_due(&self, slot: u16, is_thorough: bool, due: &mut Due) {
         let now = self.now();
-        self.read_local_slot(slot, |local| {
+        self.read_local_slot(slot, CopyUse::Answer, |local| {
             let is_first = local.is_first_owner();
             if !is_first && !is_thorough {
                 return;

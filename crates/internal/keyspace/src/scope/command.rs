@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
-use protocol::ClockState;
 use session::reserved::EXPIRES_AT;
 use session::{Edit, SKEW_MS_MAX};
 use tokio::time::Instant;
@@ -130,9 +129,9 @@ impl<H: Host> Keyspace<H> {
     /// True if this node would apply or refuse an edit of the record at once, and not forward it.
     // Rule owners-write (N2).
     pub(crate) fn executes(&self, record: &Record) -> bool {
-        self.host().read_own_copies(record.id, |node| {
-            let is_current = node.store().version(record.id).covers_all(&record.data.version);
-            is_current && node.is_member() && node.clock() == ClockState::Right
+        self.peek_shard(record.id, |copies| {
+            let is_current = copies.store().version(record.id).covers_all(&record.data.version);
+            is_current && copies.is_clock_right()
         }) == Some(true)
     }
 }

@@ -1,7 +1,6 @@
 //! A removed member says that it leads, and that the cluster has no members. Tests rule
 //! voters-decide (V14).
 
-use super::node::WithoutMajority::Serve;
 use super::node::{Node, Peer, after, cluster};
 use super::{Action, ProposalKind, members};
 use crate::ClusterSnapshot;
@@ -34,7 +33,7 @@ fn refuses(node: &mut Node, snapshot: &ClusterSnapshot) -> bool {
 #[test]
 fn nodes_with_a_leader_refuse_false_snapshots() {
     for name in ["a", "b"] {
-        let mut node = Node::member(name, Serve);
+        let mut node = Node::member(name);
         let same_generation = without_members(node.snapshot());
         let mut last_generation = same_generation.clone();
         last_generation.group.generation = u64::MAX - 1;
@@ -49,7 +48,7 @@ fn nodes_with_a_leader_refuse_false_snapshots() {
 #[test]
 fn a_node_joins_while_false_snapshots_arrive() {
     let running = cluster(1, &["b", "c"]);
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers.insert("b", Peer::of(&running, true));
     node.commit(&running);
     node.tick();
@@ -62,7 +61,7 @@ fn a_node_joins_while_false_snapshots_arrive() {
 /// A node that was cut off must learn of its removal from nodes that it has never seen.
 #[test]
 fn a_node_believes_any_peer_only_once_its_leader_is_silent() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     let snapshot = without_members(node.snapshot());
     node.peers.get_mut("a").unwrap().is_held_up = true;
     node.run_for(2);

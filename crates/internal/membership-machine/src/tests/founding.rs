@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use protocol::persistence::LogReport;
 use session::Time;
 
-use super::node::WithoutMajority::{Refuse, Serve};
 use super::node::{Node, Peer, cluster, local, settings};
 use crate::Answer::{Closed, SameName, Silent};
 use crate::{Action, Answer, LocalNode, LookupError, SearchResults, Settings};
@@ -63,7 +62,7 @@ pub(super) fn found_after(mut found: SearchResults, lookups: &[Lookup]) -> Searc
 /// The node b, which has a link with the nodes in `reached`.
 fn start(lookups: &[Lookup], reached: &[&'static str], expect: usize) -> Node {
     let own = LocalNode { address: "192.0.2.99:7".to_owned(), ..local("b") };
-    start_with(own, Settings { expect, ..settings(Serve) }, lookups, reached)
+    start_with(own, Settings { expect, ..settings() }, lookups, reached)
 }
 
 pub(super) fn start_with(
@@ -129,7 +128,7 @@ fn a_fault_of_dns_does_not_release_nodes_that_were_refused() {
 #[test]
 fn a_wrong_port_for_the_own_machine_is_evidence() {
     let own = LocalNode { address: "192.0.2.1:8".to_owned(), ..local("b") };
-    let settings = Settings { expect: 1, ..settings(Serve) };
+    let settings = Settings { expect: 1, ..settings() };
     let mut node = start_with(own, settings, &[Lists(vec![Closed, Closed])], &[]);
     assert_eq!(seconds_to_found(&mut node), None);
     assert!(waits_for(&mut node).contains("Correct the port"));
@@ -161,7 +160,7 @@ fn a_default_rollout_with_a_wrong_secret_stalls() {
 
 #[test]
 fn the_own_address_is_no_silent_node() {
-    let settings = Settings { expect: 1, ..settings(Serve) };
+    let settings = Settings { expect: 1, ..settings() };
     let seeds = [Lists(vec![Silent, Silent, at("c")])];
     assert_eq!(seconds_to_found(&mut start_with(local("b"), settings, &seeds, &["c"])), Some(10));
 }
@@ -194,7 +193,7 @@ fn a_founder_waits_for_its_seeds_only_once_and_only_until_they_answer() {
 #[test]
 fn a_log_with_another_key_holds_a_node_back_until_it_has_expired() {
     let own = LocalNode { foreign_log_expires: Some(Time(200_000)), ..local("b") };
-    let settings = Settings { expect: 1, ..settings(Serve) };
+    let settings = Settings { expect: 1, ..settings() };
     let mut node = start_with(own, settings, &[Lists(vec![at("b")])], &[]);
     assert_eq!(seconds_to_found(&mut node), Some(200));
 }
@@ -261,14 +260,6 @@ fn expected_nodes_wait_a_second_for_the_first_answer_of_each_seed() {
     found.answers.pop_last();
     node.machine.handle_found(found);
     assert_eq!(seconds_to_found(&mut node), Some(1));
-}
-
-#[test]
-fn only_a_majority_founds_a_cluster_that_needs_one() {
-    for (reached, expected) in [(&["c"][..], None), (&["c", "d"], Some(0)), (&["a", "c"], None)] {
-        let mut node = start_with(local("b"), settings(Refuse), &[], reached);
-        assert_eq!(seconds_to_found(&mut node), expected, "{reached:?}");
-    }
 }
 
 #[test]

@@ -2,12 +2,11 @@
 
 use protocol::MembershipCommand;
 
-use super::node::WithoutMajority::Serve;
 use super::node::{Node, Peer, after};
 use crate::idle::IDLE_AFTER;
 
 fn idling(name: &str) -> Node {
-    let mut node = Node::member(name, Serve);
+    let mut node = Node::member(name);
     node.run_for(IDLE_AFTER.as_secs());
     assert!(idles(&node));
     node

@@ -1,10 +1,11 @@
 //! When the member a reports other nodes as missing, and when each report ends.
 
+use std::net::SocketAddr;
+
 use protocol::MembershipCommand;
 
 use super::founding::Lookup::{self, Fails, Lists};
 use super::founding::{at, found, found_after, refused, start_with};
-use super::node::WithoutMajority::Serve;
 use super::node::{Node, after, cluster, local, settings, voter};
 use crate::Answer::{Closed, Silent};
 use crate::joining::join;
@@ -16,7 +17,7 @@ const RETURN_WITHIN: u64 = 60;
 
 /// The leader of these members, once it has asked its seeds.
 fn leader_of(members: &[&'static str], seeds: &[Lookup]) -> Node {
-    let mut node = start_with(local("a"), settings(Serve), seeds, &members[1..]);
+    let mut node = start_with(local("a"), settings(), seeds, &members[1..]);
     let snapshot = cluster(1, members);
     node.machine.handle_voter(Some(voter(snapshot.group, true)));
     node.commit(&snapshot);
@@ -161,7 +162,7 @@ fn a_node_expects_failed_members_and_unanswered_seeds_at_once() {
     fail(&mut node, "c");
     node.machine.handle_found(found(&[Lists(vec![at("a"), at("b"), Silent])]));
     progress_after(&mut node, 0);
-    assert_eq!(node.machine.expected_nodes(), 3);
+    assert_eq!(node.machine.census().expected, 3);
 
     for (seeds, expected) in [
         (Lists(vec![at("a")]), 1),
@@ -170,7 +171,7 @@ fn a_node_expects_failed_members_and_unanswered_seeds_at_once() {
     ] {
         let mut node = leader_of(&["a"], &[seeds]);
         progress_after(&mut node, 0);
-        assert_eq!(node.machine.expected_nodes(), expected);
+        assert_eq!(node.machine.census().expected, expected);
     }
 }
 
@@ -232,4 +233,56 @@ fn a_node_remembers_only_the_latest_failures() {
     let remembered = node.machine.poll_progress(|| None).remembered;
     assert_eq!(remembered.len(), FAILED_MAX);
     assert!(!remembered.contains_key("n0:7"));
+}
+
+/// The silent members and seeds, and the size of the cluster.
+fn census(node: &mut Node) -> (usize, usize, usize) {
+    node.tick();
+    let census = node.machine.census();
+    (census.silent_members.len(), census.silent_seeds, census.size)
+}
+
+/// Tests rule withdraw-when-outnumbered (G14).
+#[test]
+fn an_ip_family_that_a_firewall_drops_adds_no_silent_nodes() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    node.tick();
+    fail(&mut node, "c");
+    let mut results = found(&[Lists(vec![at("a"), at("b"), Silent])]);
+    let dropped = (1..=3).map(|host| SocketAddr::from(([0x2001, 0xdb8, 0, 0, 0, 0, 0, host], 7)));
+    results.resolved.get_mut("seed0:7").expect("the seed").extend(dropped);
+    node.machine.handle_found(results);
+    assert_eq!(census(&mut node), (1, 0, 3));
+}
+
+/// Tests rule withdraw-when-outnumbered (G14).
+#[test]
+fn a_failed_member_is_silent_unless_its_machine_says_that_its_port_is_closed() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    fail(&mut node, "c");
+    let address = "192.0.2.3:7";
+    for (answer, cause, silent) in [(Silent, None, 1), (Closed, None, 0), (Closed, Some("IPv6"), 1)]
+    {
+        let mut found = found(&[Lists(vec![at("a"), at("b"), Silent])]);
+        found.record_lookup(address.to_owned(), Ok(vec![address.parse().unwrap()]));
+        found.record_answer(address.parse().unwrap(), answer, cause.map(Into::into));
+        node.machine.handle_found(found);
+        assert_eq!(census(&mut node), (silent, 0, 3), "{cause:?}");
+    }
+    node.machine.give_up_missing_nodes();
+    assert_eq!(census(&mut node), (0, 0, 2));
+}
+
+/// Tests rule withdraw-when-outnumbered (G14).
+#[test]
+fn a_seed_that_has_never_answered_is_silent_only_without_expect() {
+    for (is_expect_set, silent) in [(false, 2), (true, 0)] {
+        let seeds = [Lists(vec![at("a"), Silent, Silent, refused()])];
+        let settings = crate::Settings { expect: 1, is_expect_set, ..settings() };
+        let mut node = start_with(local("a"), settings, &seeds, &[]);
+        node.commit(&cluster(1, &["a"]));
+        assert_eq!(census(&mut node), (0, silent, 1));
+        node.machine.give_up_missing_nodes();
+        assert_eq!(census(&mut node), (0, 0, 1));
+    }
 }

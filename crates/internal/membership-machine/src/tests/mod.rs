@@ -13,7 +13,6 @@ use protocol::{CommandError, MembershipCommand, View};
 use session::Time;
 
 use crate::{Action, ClusterSnapshot, MembershipMessage, ProposalKind, ProposeError};
-use node::WithoutMajority::{Refuse, Serve};
 use node::{Node, Peer, after, cluster};
 
 fn has_left(node: &Node) -> bool {
@@ -32,7 +31,7 @@ fn members(node: &Node) -> Vec<&str> {
 #[test]
 fn the_lowest_name_founds_once_the_expected_nodes_are_there() {
     for (name, others, founds) in [("a", ["b", "c"], true), ("b", ["a", "c"], false)] {
-        let mut node = Node::new(name, Serve);
+        let mut node = Node::new(name);
         node.peers.insert(others[0], Peer::default());
         node.run_for(1);
         assert!(node.machine.snapshot().is_none());
@@ -45,7 +44,7 @@ fn the_lowest_name_founds_once_the_expected_nodes_are_there() {
 
 #[test]
 fn a_process_whose_name_is_in_use_founds_nothing() {
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
     node.is_name_in_use = true;
     node.run_for(20);
@@ -56,7 +55,7 @@ fn a_process_whose_name_is_in_use_founds_nothing() {
 #[test]
 fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged() {
     let running = cluster(1, &["b", "c"]);
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers.insert("b", Peer::of(&running, true));
     node.tick();
     assert!(node.has(|it| matches!(it, Action::Send(_, MembershipMessage::SnapshotRequest))));
@@ -78,7 +77,7 @@ fn a_node_joins_the_cluster_that_it_hears_of_and_serves_once_its_view_is_logged(
 #[test]
 fn the_only_member_keeps_its_incarnation_when_it_learns_its_address() {
     let alone = cluster(1, &["a"]);
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.commit(&alone);
     let incarnation = node.incarnation_of("a");
     node.machine.handle_address("198.51.100.1:7".to_owned());
@@ -95,7 +94,7 @@ fn the_only_member_keeps_its_incarnation_when_it_learns_its_address() {
 fn a_node_does_not_join_a_cluster_with_another_wire_version() {
     let mut running = cluster(1, &["b", "c"]);
     running.view.protocol = 6;
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers.insert("b", Peer::of(&running, true));
     node.commit(&running);
     node.run_for(30);
@@ -116,7 +115,7 @@ fn a_snapshot_is_requested_again_only_after_another_status() {
     let is_request =
         |it: &&Action| matches!(it, Action::Send(_, MembershipMessage::SnapshotRequest));
     let leader = Peer::of(&cluster(1, &["b", "c"]), true);
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers.insert("b", leader.clone());
     node.tick();
     node.peers.insert("b", Peer { is_held_up: true, ..leader.clone() });
@@ -136,7 +135,7 @@ fn forged(known: &ClusterSnapshot, other: &ClusterSnapshot) -> ClusterSnapshot {
 #[test]
 fn a_forged_entry_under_the_same_epoch_admits_no_request_before_the_real_one() {
     let running = cluster(1, &["b", "c"]);
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers.insert("b", Peer::of(&running, true));
     node.commit(&running);
     node.tick();
@@ -150,7 +149,7 @@ fn a_forged_entry_under_the_same_epoch_admits_no_request_before_the_real_one() {
 
 #[test]
 fn a_forged_removal_under_the_same_epoch_does_not_cost_the_incarnation() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     let real = node.snapshot().clone();
     let next = after(&real, &MembershipCommand::Drain { incarnation: node.incarnation_of("c") });
     node.commit(&forged(&real, &cluster(1, &["a", "c"])));
@@ -162,7 +161,7 @@ fn a_forged_removal_under_the_same_epoch_does_not_cost_the_incarnation() {
 /// Tests rule voters-decide (V14).
 #[test]
 fn only_the_leader_can_send_a_snapshot_of_the_own_cluster() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     let drain = MembershipCommand::Drain { incarnation: node.incarnation_of("c") };
     let next = after(node.snapshot(), &drain);
     node.machine.handle_snapshot(&"c".into(), next.clone());
@@ -175,7 +174,7 @@ fn only_the_leader_can_send_a_snapshot_of_the_own_cluster() {
 /// Tests rule remove-confirmed-failures (D5).
 #[test]
 fn the_leader_removes_a_silent_member_and_accepts_a_loss_only_after_a_refusal() {
-    let mut node = Node::member("a", Serve);
+    let mut node = Node::member("a");
     let incarnation = node.incarnation_of("c");
     let kind = ProposalKind::Remove(incarnation);
     let remove = |accept_loss| MembershipCommand::Remove { incarnation, accept_loss };
@@ -194,7 +193,7 @@ fn the_leader_removes_a_silent_member_and_accepts_a_loss_only_after_a_refusal() 
 /// Tests rule drain-then-leave (V12).
 #[test]
 fn a_member_leaves_after_its_handover_once_nobody_needs_it() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     node.machine.leave();
     node.tick();
     node.commit(&after(node.snapshot(), node.proposed(ProposalKind::Drain).unwrap()));
@@ -212,7 +211,7 @@ fn a_member_leaves_after_its_handover_once_nobody_needs_it() {
 
 #[test]
 fn a_node_without_a_cluster_leaves_at_once() {
-    let mut node = Node::new("a", Serve);
+    let mut node = Node::new("a");
     node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
     node.machine.leave();
     node.tick();
@@ -224,7 +223,7 @@ fn a_node_without_a_cluster_leaves_at_once() {
 fn a_member_merges_into_a_higher_cluster_that_is_not_smaller() {
     for (names, merges) in [(&["x", "y", "z"][..], true), (&["x"], false)] {
         let other = cluster(1_000, names);
-        let mut node = Node::member("b", Serve);
+        let mut node = Node::member("b");
         node.peers.extend(names.iter().map(|name| (*name, Peer::of(&other, *name == "x"))));
         node.tick();
         assert!(node.has(|it| matches!(it, Action::ExpectOtherCluster(time) if !time.is_zero())));
@@ -241,7 +240,7 @@ fn a_node_with_sessions_is_expected_unless_it_is_absent_and_cut_off_from_the_lea
     for (name, reaches_leader, is_expected) in
         [("c", true, true), ("c", false, false), ("x", false, true)]
     {
-        let mut node = Node::member("b", Serve);
+        let mut node = Node::member("b");
         node.peers.insert(name, Peer { reaches_leader, keeps_sessions: true, ..Peer::default() });
         let incarnation = node.incarnation_of("c");
         let remove = MembershipCommand::Remove { incarnation, accept_loss: false };
@@ -257,7 +256,7 @@ fn a_node_with_sessions_is_expected_unless_it_is_absent_and_cut_off_from_the_lea
 #[test]
 fn the_first_survivor_recovers_with_the_members_in_reach() {
     for (name, expected) in [("b", &["b", "c"][..]), ("c", &["a", "b", "c"])] {
-        let mut node = Node::member(name, Serve);
+        let mut node = Node::member(name);
         node.disconnect("a");
         node.run_for(9);
         assert_eq!(node.snapshot().group.generation, 1);
@@ -266,54 +265,13 @@ fn the_first_survivor_recovers_with_the_members_in_reach() {
     }
 }
 
-#[test]
-fn a_minority_that_needs_a_majority_recovers_only_for_an_operator() {
-    let mut node = Node::member("b", Refuse);
-    node.disconnect("a");
-    node.disconnect("c");
-    node.run_for(30);
-    assert_eq!(node.snapshot().group.generation, 1);
-    let unreachable = ["a", "c"].map(|name| node.incarnation_of(name));
-    assert_eq!(node.machine.force_recovery(unreachable.into()).unwrap(), ["b"]);
-    node.carry_out_actions();
-    assert_eq!(members(&node), ["b"]);
-}
-
 /// The link to a crashed member lasts longer than its heartbeats.
 #[test]
 fn an_operator_recovers_without_a_member_that_fell_silent_since_the_last_tick() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     node.tick();
     let unreachable = [node.incarnation_of("a")];
     assert_eq!(node.machine.force_recovery(unreachable.into()).unwrap(), ["b", "c"]);
-}
-
-/// Tests rule recover-without-leader (G2).
-#[test]
-fn a_minority_without_a_record_recovers_once_every_member_has_restarted() {
-    let mut node = Node::member("b", Refuse);
-    node.disconnect("a");
-    node.disconnect("c");
-    node.peers = [("a", Peer::default()), ("x", Peer::default())].into();
-    node.run_for(30);
-    assert_eq!(node.snapshot().group.generation, 1, "c may be part of a majority elsewhere");
-    node.peers.insert("c", Peer::default());
-    node.tick();
-    assert_eq!(members(&node), ["b"]);
-    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(4))), "x counts too");
-}
-
-#[test]
-fn former_members_count_until_most_of_their_number_have_joined() {
-    let mut node = Node::new("a", Refuse);
-    node.peers = [("b", Peer::default()), ("c", Peer::default())].into();
-    node.tick();
-    let generation = node.snapshot().group.generation;
-    node.commit(&cluster(generation, &["a"]));
-    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(3))));
-    assert!(!node.has(|action| matches!(action, Action::RequireMajorityOf(0))));
-    node.commit(&cluster(generation, &["a", "b"]));
-    assert!(node.has(|action| matches!(action, Action::RequireMajorityOf(0))));
 }
 
 /// Tests rule unrestored-is-not-absent (J7).
@@ -325,7 +283,7 @@ fn the_first_requests_wait_while_a_peer_restores_needed_sessions() {
         restoring: Some(Time(1)),
         ..LogReport::default()
     };
-    let mut node = Node::new("b", Serve);
+    let mut node = Node::new("b");
     node.peers.insert("a", Peer { log_report: Some(report), ..Peer::of(&running, true) });
     node.commit(&running);
     assert!(node.has(|action| matches!(action, Action::ExpectSessions(Unrestored::Needed))));
@@ -337,7 +295,7 @@ fn the_first_requests_wait_while_a_peer_restores_needed_sessions() {
 
 #[test]
 fn an_operator_cannot_recover_while_a_restore_waits_for_a_log() {
-    let mut node = Node::member("b", Serve);
+    let mut node = Node::member("b");
     let missing = [(9, "d".into())].into();
     node.log_report =
         Some(LogReport { missing, waits_until: Some(Time(1)), ..LogReport::default() });

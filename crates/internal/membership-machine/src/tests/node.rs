@@ -11,20 +11,13 @@ use session::{Incarnation, Time};
 use crate::inputs::millis;
 use crate::joining::join;
 use crate::{
-    Action, ClusterSnapshot, LocalNode, LocalVoter, MemberRecord, MembershipMachine, NodeStatus,
-    Observation, ObservedConnection, ProposalKind, RaftGroup, RaftId, RaftNode, RaftStatus,
-    Settings, ShardStatus, TICK, VoterStatus,
+    Action, ClusterSnapshot, LocalNode, LocalVoter, MembershipMachine, NodeStatus, Observation,
+    ObservedConnection, ProposalKind, RaftGroup, RaftId, RaftNode, RaftStatus, Settings,
+    ShardStatus, TICK, VoterStatus,
 };
 
 /// The start number of every process.
 const START: u64 = 7;
-
-/// `cluster.without_majority`
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum WithoutMajority {
-    Serve,
-    Refuse,
-}
 
 pub(super) struct Node {
     pub(super) machine: MembershipMachine,
@@ -54,13 +47,13 @@ pub(super) struct Peer {
 
 impl Node {
     /// A node without seeds that expects three nodes.
-    pub(super) fn new(name: &str, without_majority: WithoutMajority) -> Self {
-        Self::with(local(name), settings(without_majority))
+    pub(super) fn new(name: &str) -> Self {
+        Self::with(local(name), settings())
     }
 
     pub(super) fn with(local: LocalNode, settings: Settings) -> Self {
         Self {
-            machine: MembershipMachine::new(local, settings, MemberRecord::default()),
+            machine: MembershipMachine::new(local, settings),
             shards: ShardStatus::default(),
             log_report: None,
             is_disk_busy: false,
@@ -72,8 +65,8 @@ impl Node {
     }
 
     /// A member of the cluster of a, b and c, in which a leads.
-    pub(super) fn member(name: &str, without_majority: WithoutMajority) -> Self {
-        let mut node = Self::new(name, without_majority);
+    pub(super) fn member(name: &str) -> Self {
+        let mut node = Self::new(name);
         let snapshot = cluster(1, &["a", "b", "c"]);
         for other in ["a", "b", "c"].into_iter().filter(|other| *other != name) {
             node.peers.insert(other, Peer::of(&snapshot, other == "a"));
@@ -156,7 +149,6 @@ impl Node {
             let status = NodeStatus {
                 seen,
                 leads,
-                has_founding_majority: true,
                 is_member: incarnation.is_some(),
                 may_hold_sessions: incarnation.is_some() || keeps_sessions,
                 has_leader: leads || reaches_leader,
@@ -239,14 +231,14 @@ fn incarnation(view: &View, name: &str) -> Option<Incarnation> {
 }
 
 /// No seeds, and three expected nodes.
-pub(super) fn settings(without_majority: WithoutMajority) -> Settings {
+pub(super) fn settings() -> Settings {
     Settings {
         seeds: Vec::new(),
         expect: 3,
+        is_expect_set: true,
         voters: 1,
         voter_replace_after: Duration::from_secs(60),
         return_within: Duration::from_secs(60),
-        needs_majority: without_majority == WithoutMajority::Refuse,
         configured: Copies::All,
         ack_required: false,
         commit_timeout: Duration::from_secs(5),

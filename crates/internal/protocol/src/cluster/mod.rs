@@ -2,8 +2,7 @@
 //! process is authoritative.
 
 mod catch_up;
-mod missed_writes;
-mod silence;
+mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +13,8 @@ use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
 use crate::options::Options;
 use catch_up::CatchUp;
-pub(crate) use missed_writes::Absence;
-use missed_writes::AwaitedMember;
-use silence::Silence;
+pub use trust::ReasonToAsk;
+use trust::Trust;
 
 /// The cluster as one shard sees it during one membership of its process.
 #[derive(Clone, Hash)]
@@ -37,11 +35,8 @@ pub(crate) struct Cluster {
     connected: BTreeSet<Incarnation>,
     /// When `connected` or the view last changed.
     links_changed: Time,
-    /// `None` without peers, and until their first heartbeat.
-    silence: Option<Silence>,
-    /// The members that may have writes which this process has missed (rule N7). Only this field
-    /// outlives a membership. It has names, because a merge gives the members new incarnations.
-    pub(crate) awaited_members: BTreeMap<MemberName, AwaitedMember>,
+    /// Only this field outlives a membership.
+    pub(crate) trust: Trust,
     /// Generation and epoch of the last later view that was reported, and when.
     behind: Option<((u64, u64), Time)>,
     catch_up: CatchUp,
@@ -62,6 +57,10 @@ struct Peer {
     probed: Option<Time>,
     /// True if a read that began after its last message has ended without its answer.
     owes_answer: bool,
+    /// Its last sign of life; `None` until its first heartbeat.
+    heard: Option<Time>,
+    /// True if a write has waited for it in full since then.
+    is_given_up: bool,
 }
 
 /// What a new view has replaced.
@@ -94,8 +93,7 @@ impl Cluster {
             peers: BTreeMap::new(),
             connected: BTreeSet::new(),
             links_changed: now,
-            silence: None,
-            awaited_members: BTreeMap::new(),
+            trust: Trust::default(),
             behind: None,
             catch_up: CatchUp::new(now, others, options.slots()),
             sources: BTreeSet::new(),
@@ -136,10 +134,9 @@ impl Cluster {
                 last_received: None,
                 probed: None,
                 owes_answer: false,
+                heard: None,
+                is_given_up: false,
             });
-        }
-        if self.peers.is_empty() {
-            self.silence = None;
         }
         // Two generations may continue the same layouts in different ways, so the epoch of a
         // comparison in one says nothing about the other. Rule sealed-comparison (V6).
@@ -244,8 +241,22 @@ impl Cluster {
         peer.last_received = Some(now);
         peer.probed = None;
         peer.owes_answer = false;
-        self.note_sign_of_life(from, now);
         true
+    }
+
+    /// The last sign of life of a reachable peer that sends heartbeats.
+    pub(crate) fn last_heard(&self, member: Incarnation) -> Option<Time> {
+        self.peers.get(&member).filter(|peer| peer.silent_since.is_none())?.heard
+    }
+
+    pub(crate) fn give_up_owner(&mut self, member: Incarnation) {
+        if let Some(peer) = self.peers.get_mut(&member) {
+            peer.is_given_up = true;
+        }
+    }
+
+    pub(crate) fn is_given_up(&self, member: Incarnation) -> bool {
+        self.peers.get(&member).is_some_and(|peer| peer.is_given_up)
     }
 
     pub(crate) fn note_probed(&mut self, member: Incarnation, now: Time) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
 use super::departed::DepartedMembers;
-use crate::event::{CommitOutcome, Event, Ticket};
+use crate::event::{CommitOutcome, CommitReceipt, Event, Ticket};
 use crate::limits::{
     FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
 };
@@ -32,7 +32,7 @@ pub(crate) struct OutgoingCommit {
     /// When the owners were last probed.
     pub(crate) probed_at: Option<Time>,
     /// When it was first sent to the target, and when last.
-    first_sent: Time,
+    pub(crate) first_sent: Time,
     pub(crate) sent: Time,
     /// How often it was sent to the target.
     tries: u32,
@@ -40,6 +40,8 @@ pub(crate) struct OutgoingCommit {
     refused: BTreeMap<Incarnation, Time>,
     /// The backups that have the commit, by their own word (rule F3).
     pub(crate) confirmed_by: BTreeSet<Incarnation>,
+    /// The answer of a target that has not waited in full for a silent owner (rule C1).
+    pub(crate) early_answer: Option<CommitReceipt>,
 }
 
 impl OutgoingCommit {
@@ -186,6 +188,7 @@ impl ForwardedCommits {
             tries: 0,
             refused: BTreeMap::new(),
             confirmed_by: BTreeSet::new(),
+            early_answer: None,
         };
         self.outgoing.insert(self.next, outgoing);
         Some(self.next)

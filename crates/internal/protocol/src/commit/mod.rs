@@ -20,16 +20,17 @@ use crate::options::Options;
 use crate::outbox::Outbox;
 pub(crate) use coordinator::{coordinator, next_coordinator, skips_owner};
 pub(crate) use end::{UnprovenEnds, ends_without_copy, is_logout};
-pub(crate) use forwarded::{ForwardState, ForwardedCommits};
+pub(crate) use forwarded::{ForwardState, ForwardedCommits, OutgoingCommit};
 pub(crate) use pending::{Displaced, PendingCommit, PendingCommits, Requester, Target};
 pub(crate) use quorum::Quorum;
-pub(crate) use required::{lacks_other_owner, required_level};
+pub(crate) use required::{is_guarded, lacks_other_owner, required_level};
 
 /// True if a commit may still get another acknowledgement: from an owner to which the session is on
 /// its way, or from one whose acknowledgement counts once this node adopts its view (rule C1).
 /// Suspected owners and slots that wait for a comparison do not count, nor, for a write, an owner
-/// that has stopped answering. An end waits longer, because its user wants to be sure. A commit that
-/// would fail waits for any owner to return (rule C2).
+/// that has stopped answering. An end waits longer, because its user wants to be sure; a guarded
+/// commit waits until that owner doubts its copies. A commit that would fail waits for any owner to
+/// return (rules C2, C3).
 pub(crate) fn may_still_acknowledge(
     cluster: &Cluster,
     outbox: &Outbox,
@@ -43,12 +44,21 @@ pub(crate) fn may_still_acknowledge(
     let able = |owner: Incarnation| {
         let last_received = cluster.last_received(owner).unwrap_or_default();
         let peer = outbox.peer(owner).filter(|peer| peer.can_acknowledge(key));
+        if pending_commit.is_guarded {
+            // After a silence, the links to the owners return one by one.
+            let is_returning = cluster.awaits_comparison_with(owner) && !cluster.is_in_silence();
+            return match peer {
+                Some(_) => is_returning || !cluster.is_given_up(owner),
+                None => is_returning && !cluster.is_reachable(owner),
+            };
+        }
         peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
     };
     let has = |owner: Incarnation| got.iter().any(|(incarnation, _)| *incarnation == owner);
     got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
         || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
         || pending_commit.lacks_required_acks(key, quorum)
+        || pending_commit.lacks_witness(quorum) && !cluster.is_minority()
 }
 
 /// Limits for edits to a session that may grow by `left` bytes.

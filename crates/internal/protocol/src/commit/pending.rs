@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::quorum::Quorum;
 use crate::ack::{Ack, AckReport};
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
-use crate::limits::PENDING_COMMITS_MAX;
+use crate::limits::{PENDING_COMMITS_MAX, WITNESS_WAIT_MS};
 
 /// The receiver of a commit's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,6 +42,8 @@ pub(crate) struct PendingCommit {
     pub(crate) level: Ack,
     /// Below this level the commit fails.
     pub(crate) required: Ack,
+    /// True if the next read of its client may have no token, and so relies on all owners.
+    pub(crate) is_guarded: bool,
     pub(crate) deadline: Time,
     /// Processes that have it, and the epoch in which each acknowledged it.
     acks: SmallVec<(Incarnation, u64), 2>,
@@ -61,6 +63,7 @@ impl PendingCommit {
             version,
             level,
             required: Ack::Local,
+            is_guarded: false,
             deadline,
             acks: SmallVec::new(),
         }
@@ -80,13 +83,24 @@ impl PendingCommit {
                 || !quorum.progress(key, self.required, &self.acks).report.is_reached())
     }
 
+    /// True if the commit would fail now, because the side that goes on may lack it.
+    // Rule confirm-with-witness (C3).
+    pub(crate) fn lacks_witness(&self, quorum: Quorum<'_>) -> bool {
+        self.is_guarded && self.acks.len() < quorum.witnesses
+    }
+
+    fn is_overdue(&self, quorum: Quorum<'_>, now: Time) -> bool {
+        let extra_ms = if self.lacks_witness(quorum) { WITNESS_WAIT_MS } else { 0 };
+        self.deadline.plus(extra_ms) <= now
+    }
+
     fn outcome(
         &self,
         key: SessionKey,
         quorum: Quorum<'_>,
         report: AckReport,
     ) -> (Requester, CommitOutcome) {
-        if self.lacks_required_acks(key, quorum) {
+        if self.lacks_required_acks(key, quorum) || self.lacks_witness(quorum) {
             return (self.requester, CommitOutcome::Unknown);
         }
         let version = self.version.clone();
@@ -132,7 +146,9 @@ impl PendingCommits {
         quorum: Quorum<'_>,
     ) -> Option<(Requester, CommitOutcome)> {
         let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
-        let is_complete = progress.is_complete && !self.displaced.contains_key(&key);
+        let is_complete = progress.is_complete
+            && !self.displaced.contains_key(&key)
+            && !pending_commit.lacks_witness(quorum);
         if is_complete || self.count >= PENDING_COMMITS_MAX {
             return Some(pending_commit.outcome(key, quorum, progress.report));
         }
@@ -236,7 +252,8 @@ impl PendingCommits {
         for key in keys {
             let is_held = self.displaced.contains_key(&key);
             let over = |pending_commit: &mut PendingCommit| {
-                pending_commit.deadline <= now || (!is_held && cannot_complete(key, pending_commit))
+                pending_commit.is_overdue(quorum, now)
+                    || (!is_held && cannot_complete(key, pending_commit))
             };
             done.extend(self.resolve(key, quorum, over));
         }
@@ -274,7 +291,8 @@ impl PendingCommits {
         pending_commits.retain_mut(|pending_commit| {
             let given_up = is_done(pending_commit);
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
-            let answered = given_up || (progress.is_complete && !self.displaced.contains_key(&key));
+            let is_complete = progress.is_complete && !pending_commit.lacks_witness(quorum);
+            let answered = given_up || (is_complete && !self.displaced.contains_key(&key));
             if answered {
                 done.push(pending_commit.outcome(key, quorum, progress.report));
             }
@@ -285,6 +303,14 @@ impl PendingCommits {
             self.by_key.remove(&key);
         }
         done
+    }
+
+    /// This node could not reach the owners, which have no reason to doubt their copies. The guarded
+    /// commits wait for them until this time at least.
+    pub(crate) fn wait_anew(&mut self, deadline: Time) {
+        for pending_commit in self.by_key.values_mut().flatten().filter(|it| it.is_guarded) {
+            pending_commit.deadline = pending_commit.deadline.max(deadline);
+        }
     }
 
     /// Drops the acknowledgements that `counts` rejects.
@@ -338,7 +364,7 @@ mod tests {
 
     /// The quorum of process 1 in epoch 7.
     fn quorum(placement: &Placement) -> Quorum<'_> {
-        Quorum { placement, local: Incarnation(1), epoch: 7 }
+        Quorum { placement, local: Incarnation(1), epoch: 7, witnesses: 0 }
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {

@@ -14,6 +14,8 @@ pub(crate) struct Quorum<'a> {
     pub(crate) local: Incarnation,
     /// The current epoch. Acknowledgements from a later one do not count yet (rule V2).
     pub(crate) epoch: u64,
+    /// The other owners that must have a guarded commit (rule C3).
+    pub(crate) witnesses: usize,
 }
 
 /// Progress of a commit.
@@ -26,9 +28,9 @@ pub(crate) struct AckProgress {
 }
 
 impl<'a> Quorum<'a> {
-    pub(crate) const fn of(cluster: &'a Cluster) -> Self {
+    pub(crate) fn of(cluster: &'a Cluster) -> Self {
         let Cluster { ref placement, ref view, local, .. } = *cluster;
-        Self { placement, local, epoch: view.epoch }
+        Self { placement, local, epoch: view.epoch, witnesses: cluster.needed_witnesses() }
     }
 
     /// Progress of a write to `key`. `acks` lists the processes that have it, each with the epoch
@@ -104,7 +106,8 @@ mod tests {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
-        let quorum = Quorum { placement: &placement, local: Incarnation(1), epoch: 7 };
+        let quorum =
+            Quorum { placement: &placement, local: Incarnation(1), epoch: 7, witnesses: 0 };
         let acks: Vec<(Incarnation, u64)> = acks
             .iter()
             .map(|(incarnation, ack_epoch)| (Incarnation(*incarnation), *ack_epoch))

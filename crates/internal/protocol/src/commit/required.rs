@@ -2,6 +2,7 @@
 
 use session::EndReason;
 
+use super::{Requester, is_logout};
 use crate::ack::Ack;
 use crate::cluster::Cluster;
 use crate::message::{Commit, Lifecycle};
@@ -13,6 +14,18 @@ use crate::users::is_exchange;
 pub(crate) fn required_level(options: &Options, commit: &Commit) -> Ack {
     let level = options.required_ack.min(commit.level);
     if level == Ack::Local || is_exempt(commit) { Ack::Local } else { level }
+}
+
+/// True if the client of this commit may read next without a token. A node that has withdrawn lets
+/// only the library's own logouts in, and those keep their level.
+// Rules ack-level (C1), confirm-with-witness (C3).
+pub(crate) fn is_guarded(cluster: &Cluster, requester: Requester, commit: &Commit) -> bool {
+    let is_own_logout =
+        cluster.is_minority() && matches!(requester, Requester::Local(_)) && is_logout(commit);
+    cluster.has_clients_without_tokens()
+        && commit.level == Ack::All
+        && !is_own_logout
+        && !is_exempt(commit)
 }
 
 /// True if the commit needs an acknowledgement, and no other member owns its session.

@@ -9,9 +9,9 @@ use session::{
 use super::Node;
 use crate::ack::{Ack, AckReport};
 use crate::commit::{
-    PendingCommit, Quorum, Requester, Target, coordinator, ends_without_copy, is_logout,
-    lacks_other_owner, limits_for, may_begin, may_still_acknowledge, refusal_of, required_level,
-    touched,
+    PendingCommit, Quorum, Requester, Target, coordinator, ends_without_copy, is_guarded,
+    is_logout, lacks_other_owner, limits_for, may_begin, may_still_acknowledge, refusal_of,
+    required_level, touched,
 };
 use crate::event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket};
 use crate::limits::FORWARD_RETRY_MS;
@@ -64,7 +64,7 @@ impl Node {
         match commit.lifecycle {
             Lifecycle::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
             Lifecycle::List => return self.start_list(requester, commit, deadline, now),
-            // Rule catch-up-after-pause (N7): one of the user's sessions may have ended.
+            // Rule catch-up-after-silence (N7): one of the user's sessions may have ended.
             Lifecycle::Create(ref header) | Lifecycle::Replace(ref header, _)
                 if self.may_have_missed_writes(now)
                     && self.user_limits.is_reached(&self.store, header) =>
@@ -97,7 +97,7 @@ impl Node {
 
     /// True if the commit must fail after a write or an end that this node may have missed. All other
     /// commits merge.
-    // Rule catch-up-after-pause (N7).
+    // Rule catch-up-after-silence (N7).
     fn lacks_current_copy(&self, commit: &Commit, now: Time) -> bool {
         self.may_have_missed_writes(now)
             && (commit.lifecycle == Lifecycle::End(EndReason::Rotated)
@@ -328,9 +328,10 @@ impl Node {
         self.answer_when_acknowledged(requester, commit, version, target, now);
     }
 
-    /// Answers a commit that has left its session at `version`. It waits only if acknowledgements
-    /// are required: it may repeat a failed commit, whose effect no other owner has.
-    // Rule required-acks (C2).
+    /// Answers a commit that has left its session at `version`. It may repeat a failed commit, whose
+    /// effect no other owner has, so it waits if acknowledgements are required, or if it is guarded
+    /// and an owner may lack the session.
+    // Rules required-acks (C2), confirm-with-witness (C3).
     fn answer_unchanged(
         &mut self,
         requester: Requester,
@@ -338,7 +339,9 @@ impl Node {
         version: VersionVector,
         now: Time,
     ) {
-        if required_level(&self.options, commit) == Ack::Local {
+        let may_be_missed = is_guarded(&self.cluster, requester, commit)
+            && self.outbox.iter().any(|(_, peer)| peer.may_lack(commit.key));
+        if required_level(&self.options, commit) == Ack::Local && !may_be_missed {
             let receipt = CommitReceipt { version, report: AckReport::default() };
             return self.answer(requester, CommitOutcome::Done(receipt));
         }
@@ -360,6 +363,7 @@ impl Node {
         let mut pending_commit =
             PendingCommit::new(requester, target, version, commit.level, deadline);
         pending_commit.required = required_level(&self.options, commit);
+        pending_commit.is_guarded = is_guarded(&self.cluster, requester, commit);
         let quorum = Quorum::of(&self.cluster);
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);

@@ -4,33 +4,36 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{
-    ForwardState, Requester, ends_without_copy, may_begin, next_coordinator, skips_owner,
+    ForwardState, OutgoingCommit, Requester, ends_without_copy, is_guarded, may_begin,
+    next_coordinator, skips_owner,
 };
-use crate::event::{CommitOutcome, Ticket};
+use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
 use crate::liveness::ClockState;
 use crate::message::{Commit, Lane, Lifecycle, Message};
+use crate::numbers::Number;
 use crate::read::PendingRead;
 use crate::unavailable::UnavailableReason;
 use crate::users::is_repeatable;
-use crate::numbers::Number;
 use crate::violation::Violation;
 
 impl Node {
     /// The owners that have a forwarded commit and have stopped answering, once for each commit.
     // Rule ended-executor (F4).
-    pub fn silent_coordinators(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
+    pub(super) fn silent_coordinators(&self, now: Time) -> impl Iterator<Item = Incarnation> + '_ {
         self.forwarded_commits.targets().filter_map(move |(target, sent)| {
             let since = self.cluster.last_received(target).map_or(sent, |last| last.max(sent));
             (now.since(since) >= self.outbox.peer(target)?.stalled_ms()).then_some(target)
         })
     }
 
-    /// The process of `peer` has certainly ended, so it cannot tell the outcome of its commits.
+    /// The process of `peer` has certainly ended, so it can tell neither the outcome of its commits
+    /// nor its writes.
     // Rule ended-executor (F4).
     pub fn handle_ended(&mut self, peer: Incarnation) {
         let answers = self.forwarded_commits.give_up(|outgoing| outgoing.target == Some(peer));
         self.events.extend(answers);
+        self.cluster.stop_awaiting(peer);
     }
 
     /// Has another owner execute the commit.
@@ -62,6 +65,12 @@ impl Node {
         let Some(outgoing) = self.forwarded_commits.get(number) else {
             return;
         };
+        if let Some(receipt) = &outgoing.early_answer {
+            if let Some(outcome) = self.review_early_answer(outgoing, receipt, now) {
+                self.finish_forward(number, outcome);
+            }
+            return;
+        }
         let deadline = outgoing.deadline;
         if deadline <= now {
             return self.finish_forward(number, outgoing.failure());
@@ -115,6 +124,36 @@ impl Node {
         }
     }
 
+    /// The outcome of a commit that some owner lacks; `None` while that owner may still trust its
+    /// copy. The executor does not wait for that if the deadline is short, or if it has no clients
+    /// without tokens itself.
+    // Rules ack-level (C1), confirm-with-witness (C3).
+    fn review_early_answer(
+        &self,
+        outgoing: &OutgoingCommit,
+        receipt: &CommitReceipt,
+        now: Time,
+    ) -> Option<CommitOutcome> {
+        let cluster = &self.cluster;
+        if is_guarded(cluster, Requester::Local(outgoing.ticket), &outgoing.commit) {
+            let may_trust_copy = |owner| {
+                Some(owner) != outgoing.target
+                    && cluster.is_reachable(owner)
+                    && !cluster.is_given_up(owner)
+            };
+            if now.since(outgoing.first_sent) < self.options.ack_timeout_ms
+                && cluster.placement.owners(outgoing.commit.key.slot()).any(may_trust_copy)
+            {
+                return None;
+            }
+            // The executor is a witness too.
+            if usize::from(receipt.report.got) + 1 < cluster.needed_witnesses() {
+                return Some(CommitOutcome::Unknown);
+            }
+        }
+        Some(CommitOutcome::Done(receipt.clone()))
+    }
+
     /// Probes the owners. The edits go to the first that answers, and never to another afterwards.
     // Rule owners-write (N2).
     fn probe_owners(&mut self, number: u64, now: Time) {
@@ -140,7 +179,11 @@ impl Node {
             }
             self.cluster.note_probed(owner, now);
             let have = have.clone();
-            self.send(owner, Lane::Live, Message::Fetch { request: Number::Probe.encode(), key, have });
+            self.send(
+                owner,
+                Lane::Live,
+                Message::Fetch { request: Number::Probe.encode(), key, have },
+            );
         }
     }
 
@@ -234,10 +277,14 @@ impl Node {
         let Some(outgoing) = self.forwarded_commits.get_mut(request) else {
             return;
         };
-        if outgoing.target != Some(from) {
+        if outgoing.target != Some(from) || outgoing.early_answer.is_some() {
             return;
         }
         match outcome {
+            Some(CommitOutcome::Done(receipt)) if !receipt.report.is_reached() => {
+                outgoing.early_answer = Some(receipt);
+                self.advance_forward(request, now);
+            }
             Some(outcome) => self.finish_forward(request, outcome),
             // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike
             // edits that another node holds, a read can fail with a known outcome.

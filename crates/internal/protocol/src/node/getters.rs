@@ -61,14 +61,6 @@ impl Node {
         self.cluster.is_authoritative_for(key)
     }
 
-    /// True if this node may serve its copies in the slot of `key` without asking another, unless it
-    /// [may have missed writes](Self::may_have_missed_writes).
-    // Rule confirm-with-next-owner (N4).
-    #[must_use]
-    pub fn serves_alone(&self, key: SessionKey) -> bool {
-        self.cluster.serves_alone(key)
-    }
-
     /// Why a session that no reachable owner has would be unavailable now, and not lost.
     #[must_use]
     pub fn unavailable_reason(&self, now: Time) -> Option<UnavailableReason> {
@@ -80,24 +72,11 @@ impl Node {
     // Rule unknown-is-not-absent (V16).
     #[must_use]
     pub const fn is_minority(&self) -> bool {
-        self.outside_holders.is_minority
+        self.cluster.is_minority()
     }
 
-    /// True if sessions that no owner has may exist in the slot of `key`.
-    // Rule range-reads (N5).
-    #[must_use]
-    pub fn expects_sessions(&self, key: SessionKey, now: Time) -> bool {
-        self.cluster.reachable_newcomers().next().is_some()
-            || self.outside_holders.awaits_merging_members(&self.cluster, now)
-            || self
-                .outside_holders
-                .why_uncertain(Claim::RangeComplete(key.slot()), &self.cluster, now)
-                .is_some()
-    }
-
-    /// True after a pause or a refusal, until this node has caught up. Meanwhile its own copies may
-    /// be old, so read through [`open`](Self::open) or [`read_range`](Self::read_range).
-    // Rule catch-up-after-pause (N7).
+    /// True after a silence or a refusal, until this node has caught up.
+    // Rule catch-up-after-silence (N7).
     #[must_use]
     pub fn may_have_missed_writes(&self, now: Time) -> bool {
         self.cluster.may_have_missed_writes(now)
@@ -110,13 +89,6 @@ impl Node {
     pub fn may_get_returning_copy(&self, key: SessionKey) -> bool {
         !self.cluster.placement.newcomers().is_empty()
             && self.cluster.view.losses.contains_key(&key.slot())
-    }
-
-    /// True if the other owners of the slot of `key` may have sessions from a time in which this
-    /// node heard from no peer, and a request that `began` at this time should ask for them.
-    #[must_use]
-    pub fn may_have_missed_sessions(&self, key: SessionKey, began: Time, now: Time) -> bool {
-        self.cluster.wait_after_silence_ms(key, began, now) > 0
     }
 
     /// Memory pressure of this node.

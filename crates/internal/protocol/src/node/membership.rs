@@ -55,6 +55,7 @@ impl Node {
             return self.handle_removal(now);
         }
         let ViewChange { earlier, before, gone } = self.cluster.adopt(view, now);
+        self.review_contact(now);
         self.counters.views += 1;
         self.reporter.handle_members_changed();
         self.report_losses(earlier.epoch);
@@ -89,7 +90,12 @@ impl Node {
         self.cluster.handle_removal();
         self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
-        let written = self.pending_commits.expire(now, Quorum::of(&self.cluster), |_, _| true);
+        // Rule confirm-with-witness (C3): the others go on without this node.
+        let quorum = Quorum {
+            witnesses: usize::from(self.cluster.needs_peers()),
+            ..Quorum::of(&self.cluster)
+        };
+        let written = self.pending_commits.expire(now, quorum, |_, _| true);
         self.answer_all(written);
         for peer in Vec::from_iter(self.cluster.peers()) {
             for request in self.pending_reads.forget(peer) {
@@ -142,7 +148,7 @@ impl Node {
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
         let mut cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
-        cluster.awaited_members = std::mem::take(&mut self.cluster.awaited_members);
+        cluster.trust = std::mem::take(&mut self.cluster.trust).rejoin(now);
         std::mem::replace(&mut self.cluster, cluster).view
     }
 

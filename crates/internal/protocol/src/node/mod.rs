@@ -10,7 +10,7 @@
 //! commit      edits and ends                users      lists, sign-outs and limits of a user
 //! forward     commits at another owner      evict      memory that runs short
 //! log         sessions from the disk        confirm    backups answer the forwarding node
-//! touch       uses that leave together
+//! touch       uses that leave together      trust      silences and refusals
 //! ```
 
 mod apply;
@@ -26,6 +26,7 @@ mod read;
 mod repair;
 mod replicate;
 mod touch;
+mod trust;
 mod users;
 
 use std::collections::VecDeque;
@@ -33,7 +34,8 @@ use std::collections::VecDeque;
 use session::{HybridClock, Incarnation, Time};
 
 pub use self::getters::Lag;
-use crate::cluster::{Absence, Cluster};
+pub use self::trust::{CopyUse, OverduePeer, OwnCopies};
+use crate::cluster::Cluster;
 use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
 use crate::counters::Counters;
 use crate::ends::{Ends, SessionEnd};
@@ -161,6 +163,10 @@ impl Node {
         }
         self.notice_pause(now);
         self.cluster.handle_reachable(peer, reachable, now);
+        if reachable {
+            self.note_sign_of_life(peer, now);
+        }
+        self.review_contact(now);
         self.reporter.handle_members_changed();
         self.lanes.forget(peer);
         if reachable {
@@ -180,18 +186,6 @@ impl Node {
             self.repair.schedule_now(peer, now);
         }
         self.handle_tick(now);
-    }
-
-    /// A heartbeat arrived; `from` is `None` unless its sender is a member. This causes no output, and
-    /// needs no tick.
-    pub fn handle_heartbeat(&mut self, from: Option<Incarnation>, now: Time) {
-        self.cluster.handle_heartbeat(from, now);
-    }
-
-    /// A test has moved the clock forward. That is no pause: no write has happened meanwhile.
-    pub fn handle_skipped_time(&mut self, now: Time) {
-        self.cluster.handle_skipped_time(now);
-        self.hurry_touches(now);
     }
 
     /// The transport has measured the round trip to a peer, in milliseconds.
@@ -216,22 +210,13 @@ impl Node {
         self.outside_holders.other_cluster_until = until;
     }
 
-    /// This process begins or ceases to refuse writes for lack of a majority. Meanwhile it calls
-    /// nothing lost, because the majority may have it.
-    // Rule unknown-is-not-absent (V16).
-    pub fn handle_minority(&mut self, is_minority: bool, now: Time) {
-        if self.outside_holders.is_minority && !is_minority {
-            self.begin_catching_up(Absence::Refusal, now);
-        }
-        self.outside_holders.is_minority = is_minority;
-    }
-
     /// A message arrived on the connection to the process `from`.
     pub fn handle_message(&mut self, from: Incarnation, envelope: Envelope, now: Time) {
         let is_first = self.cluster.last_received(from).is_none();
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
         }
+        self.note_sign_of_life(from, now);
         // Rule repeat-only-dropped (B7): until now, the peer may have lacked the view.
         if is_first && let Some(outbox) = self.outbox.peer_mut(from) {
             outbox.resend(&mut self.counters, |_| true);

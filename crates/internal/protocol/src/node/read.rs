@@ -8,7 +8,7 @@ use session::{
 
 use super::Node;
 use crate::event::{Event, OpenOutcome, Ticket};
-use crate::limits::{PENDING_READS_MAX, RANGE_PAGE_SESSIONS_MAX};
+use crate::limits::RANGE_PAGE_SESSIONS_MAX;
 use crate::message::{Lane, Message};
 use crate::numbers::Number;
 use crate::range::{KeyRange, RangePage};
@@ -50,19 +50,14 @@ impl Node {
         let required = token.map(|token| token.version).unwrap_or_default();
         self.observe(&required, now);
         let time = self.cluster.clock_state.to_cluster(now);
-        if !self.may_have_missed_writes(now)
+        if self.cluster.doubt(may_expire.is_some(), now).is_none()
             && let Some(opened) = self.read_context().open_locally(key, &required, may_expire, time)
         {
             let opened = self.read_context().unless_uncertain(opened, may_expire, now);
             // The clock is compared in a moment, so the read waits for that.
             let awaits_clock =
                 matches!(opened, OpenOutcome::Unavailable(UnavailableReason::UncheckedClock));
-            // Rule ask-after-silence (N6): a miss that cannot wait is no error.
-            let awaits_owners = matches!(opened, OpenOutcome::NotFound)
-                && may_expire.is_none()
-                && self.may_have_missed_sessions(key, now, now)
-                && self.pending_reads.len() < PENDING_READS_MAX;
-            if !awaits_clock && !awaits_owners {
+            if !awaits_clock {
                 return self.opened(ticket, opened);
             }
         }
@@ -84,7 +79,7 @@ impl Node {
         self.counters.fetches += 1;
         self.retry_budget.earn();
         // An owner leaves out what its batches carry, but this node may lack the base of a batch.
-        read.wants_full_copy = self.may_have_missed_writes(now);
+        read.wants_full_copy = self.cluster.doubt(read.may_expire.is_some(), now).is_some();
         if let Some(copy) = self.leftover_copy(read.key) {
             read.request_copy = Some(copy);
         }
@@ -258,10 +253,10 @@ impl Node {
 
     /// Warns the peer if the next answer may lack writes. `synced: false` would not do: without a
     /// synced owner, a read fails.
-    // Rule catch-up-after-pause (N7).
+    // Rule catch-up-after-silence (N7).
     fn send_stale_notice(&mut self, to: Incarnation, request: u64, now: Time) {
         let is_read = matches!(Number::of_request(request), Number::Ordinary(_));
-        if is_read && (self.may_have_missed_writes(now) || self.is_minority()) {
+        if is_read && (self.cluster.doubt(false, now).is_some() || self.is_minority()) {
             let request = Number::StaleNotice(request).encode();
             self.send(to, Lane::Live, Message::Fetched { request, synced: false, delta: None });
         }

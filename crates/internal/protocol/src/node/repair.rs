@@ -3,7 +3,7 @@
 use session::{Incarnation, SessionKey, Slot, Time, VersionVector};
 
 use super::Node;
-use crate::cluster::Absence;
+use crate::event::TrustChange;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
 use crate::numbers::Number;
@@ -15,37 +15,6 @@ use crate::violation::Violation;
 impl Node {
     // --- the side that catches up ---
 
-    /// Call it before anything changes the links that this process had before a pause.
-    pub(super) fn notice_pause(&mut self, now: Time) {
-        if self.cluster.handle_tick(now) {
-            self.begin_catching_up(Absence::Pause, now);
-        }
-    }
-
-    /// A pause or a refusal has ended. Comparisons that began earlier may miss the writes of that time.
-    // Rule catch-up-after-pause (N7).
-    pub(super) fn begin_catching_up(&mut self, absence: Absence, now: Time) {
-        self.cluster.await_members(absence, now);
-        for peer in self.cluster.peers() {
-            self.repair.stop(peer);
-        }
-    }
-
-    /// Compares also with peers that share no slot, to learn whether this node is still a member.
-    pub(super) fn tick_catching_up(&mut self, now: Time) {
-        for peer in self.cluster.peers() {
-            if self.cluster.awaits_comparison_with(peer) && self.cluster.is_reachable(peer) {
-                self.repair.schedule_unless_running(peer, now);
-            }
-        }
-        let expects_merge = now < self.outside_holders.other_cluster_until;
-        self.cluster.give_up_silent_members(expects_merge, now);
-        // A refusal may last for hours, and its end begins the wait again.
-        if self.is_minority() {
-            self.cluster.awaited_members.clear();
-        }
-    }
-
     pub(super) fn tick_repair(&mut self, now: Time) {
         for (peer, due) in self.repair.handle_tick(now, &mut self.lanes) {
             match due {
@@ -54,9 +23,13 @@ impl Node {
                     self.send_step(peer, round, RoundStep::Root, now);
                 }
                 RepairAction::Repeat(round, step) => self.send_step(peer, round, step, now),
-                RepairAction::Failed => {
+                RepairAction::Failed(round) => {
                     self.counters.rounds_failed += 1;
-                    self.cluster.stop_awaiting(peer);
+                    if self.catches_up_by(round) && self.cluster.awaits_comparison_with(peer) {
+                        self.cluster.stop_awaiting(peer);
+                        let name = self.cluster.view.name_of(peer).cloned();
+                        self.report_trust(TrustChange::GaveUp(Vec::from_iter(name)));
+                    }
                 }
             }
         }
@@ -70,10 +43,10 @@ impl Node {
         if epoch > adopted {
             self.repair.note_peer_ahead(from);
         }
+        self.note_comparison_begun(from, round);
         if let Some(round) = self.repair.round_mut(from, round) {
             round.note_same(epoch.min(adopted));
             round.note_differing(Vec::new(), now);
-            self.cluster.note_comparison_begun(from);
         }
         self.advance_round(from, now);
     }
@@ -101,14 +74,27 @@ impl Node {
         if epoch > adopted {
             self.repair.note_peer_ahead(from);
         }
+        self.note_comparison_begun(from, round);
         if let Some(round) = self.repair.round_mut(from, round) {
             // Rule sealed-comparison (V6). The epoch of this node counts too, because it ignores
             // slots that it does not own yet.
             round.note_epoch(epoch.min(adopted));
             round.note_differing(differing, now);
-            self.cluster.note_comparison_begun(from);
         }
         self.advance_round(from, now);
+    }
+
+    fn note_comparison_begun(&mut self, peer: Incarnation, round: u64) {
+        if self.repair.round_mut(peer, round).is_some() && self.catches_up_by(round) {
+            self.cluster.note_first_answer(peer);
+        }
+    }
+
+    /// True if this comparison finds the writes that this node has missed. An earlier one goes on,
+    /// or a node that pauses again and again would never finish its join.
+    // Rule catch-up-after-silence (N7).
+    fn catches_up_by(&self, round: u64) -> bool {
+        self.repair.is_current(round) && !self.cluster.is_in_silence()
     }
 
     pub(super) fn handle_list(
@@ -238,7 +224,9 @@ impl Node {
                 Message::Need { request, wants: wants.collect() }
             }
             RoundStep::Complete(epoch) => {
-                self.cluster.stop_awaiting(peer);
+                if self.catches_up_by(round) {
+                    self.cluster.stop_awaiting(peer);
+                }
                 self.compared_with(peer, epoch, now);
                 Message::Compared { round }
             }
@@ -258,6 +246,11 @@ impl Node {
         root: Digest,
         now: Time,
     ) {
+        // Rule catch-up-after-silence (N7): the peer would trust its copies again, although no write
+        // waits for it yet.
+        if self.cluster.has_clients_without_tokens() && !self.cluster.is_reachable(from) {
+            return;
+        }
         if let Some(outbox) = self.outbox.peer_mut(from) {
             match epoch >= self.cluster.view.epoch {
                 true => outbox.begin_comparison(round, now),

@@ -6,8 +6,8 @@ use super::Node;
 use crate::commit::Quorum;
 use crate::limits::BATCH_DELTAS_MAX;
 use crate::message::{Batch, DeltaRefusal, Lane, Message, Transmit};
-use crate::store::ApplyOutcome;
 use crate::numbers::Number;
+use crate::store::ApplyOutcome;
 use crate::violation::Violation;
 
 impl Node {

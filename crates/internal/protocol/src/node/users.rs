@@ -26,7 +26,7 @@ impl Node {
 
     /// Lists the sessions of a user, after asking other owners if this node may have missed some. A
     /// sign-in at the user's limit waits in the same way.
-    // Rules confirm-with-next-owner (N4), catch-up-after-pause (N7).
+    // Rules confirm-with-next-owner (N4), catch-up-after-silence (N7).
     pub(super) fn start_list(
         &mut self,
         requester: Requester,

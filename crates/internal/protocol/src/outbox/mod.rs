@@ -465,11 +465,16 @@ impl PeerOutbox {
     /// a while. `last_received` is when its last message arrived.
     // Rule ack-level (C1).
     pub(crate) fn is_stalled(&self, last_received: Time, now: Time) -> bool {
+        self.unanswered_ms(last_received, now).is_some_and(|ms| ms >= self.stalled_ms())
+    }
+
+    /// For how many milliseconds a batch has been unanswered, and nothing has arrived.
+    pub(crate) fn unanswered_ms(&self, last_received: Time, now: Time) -> Option<u64> {
         // The last message of a crashed peer may have crossed the batch. But one that was sent
         // again before that message may just have been lost.
         let is_awaited = |batch: &&InFlight| !batch.overdue || last_received <= batch.sent;
         let first = self.in_flight.values().filter(is_awaited).map(|batch| batch.sent).min();
-        first.is_some_and(|sent| now.since(sent.max(last_received)) >= self.stalled_ms())
+        first.map(|sent| now.since(sent.max(last_received)))
     }
 
     /// After this many milliseconds without an answer, requests stop waiting for the peer.

@@ -7,7 +7,7 @@ mod sources;
 
 use session::{Session, SessionKey, SessionState, Time, VersionVector};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ReasonToAsk};
 use crate::event::OpenOutcome;
 use crate::liveness::ClockState;
 use crate::store::{StateRef, Store};
@@ -73,13 +73,17 @@ impl ReadContext<'_> {
 
     /// The result of a pending read; `None` while it must wait.
     pub(crate) fn evaluate(&self, read: &PendingRead, now: Time) -> Option<ReadResult> {
-        if self.awaits_current_copy(read, now) {
+        let doubt = self.doubt_for(read, now);
+        if doubt == Some(ReasonToAsk::Withdrawn) {
+            return Some(ReadResult::unavailable(UnavailableReason::Withdrawn));
+        }
+        if self.awaits_current_copy(read, doubt, now) {
             let is_over = read.deadline <= now;
             return is_over.then(|| ReadResult::unavailable(self.why_unfinished(read, now)));
         }
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
-            || !self.outside_holders.is_minority
+            || !self.cluster.is_minority()
                 && self.cluster.has_only_dead_owners(read.key.slot(), now);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let all_answered = self.has_all_answers_for(read, now);
@@ -94,7 +98,6 @@ impl ReadContext<'_> {
             Some(StateRef::Alive(session)) if confirmed => {
                 self.evaluate_copy(session, read, all_answered, now)
             }
-            None if self.awaits_owners_after_silence(read, now) => return None,
             None if self.awaits_replaced_expiry(read, now) => None,
             None if confirmed
                 && (self.may_deny_unconfirmed(read, now) || read.has_found_user()) =>
@@ -154,6 +157,13 @@ impl ReadContext<'_> {
             Some(SessionState::Alive(session)) => session.version.clone(),
             Some(SessionState::Ended(_)) | None => VersionVector::new(),
         }
+    }
+
+    /// Why the copies of this node are not enough for a read.
+    fn doubt_for(&self, read: &PendingRead, now: Time) -> Option<ReasonToAsk> {
+        // A tombstone is valid no matter which node sent it.
+        let has_ended = || matches!(self.copy_for(read), Some(StateRef::Ended(_)));
+        self.cluster.doubt(read.may_expire.is_some(), now).filter(|_| !has_ended())
     }
 
     /// What the client has seen and the known copy lacks.

@@ -207,10 +207,6 @@ impl PendingRead {
         self.asked.values().any(|asked| asked.may_be_stale)
     }
 
-    pub(crate) fn has_any_answer(&self) -> bool {
-        self.asked.values().any(|asked| asked.answered.is_some())
-    }
-
     /// True if at least one node was asked, and all that were asked have answered.
     pub(crate) fn has_all_answers(&self) -> bool {
         let mut answers = self.asked.values().map(|asked| asked.answered.is_some());
@@ -328,6 +324,13 @@ impl PendingReads {
     /// This process is a member again. Its connections get their time to come up.
     pub(crate) fn resume(&mut self, now: Time) {
         self.waiting.values_mut().for_each(|read| read.started = now);
+    }
+
+    /// This process has just paused for so long. Its own requests could get no answer meanwhile.
+    pub(crate) fn postpone(&mut self, pause_ms: u64, now: Time) {
+        for read in self.waiting.values_mut().filter(|read| read.peer().is_none()) {
+            read.deadline = read.deadline.plus(pause_ms.min(now.since(read.started)));
+        }
     }
 
     /// How long to wait for the first answer before other owners are asked, in milliseconds.

@@ -50,12 +50,12 @@ impl ReadContext<'_> {
             None => true,
         });
         // The best page may be from a node that has missed the end of a session (rule N7).
-        if read.has_stale_answer() || self.cluster.may_have_missed_writes(now) {
+        if read.has_stale_answer() || self.cluster.doubt(false, now).is_some() {
             for (_, page) in synced.clone() {
                 sessions.retain(|(key, _)| page.sessions.iter().any(|(other, _)| other == key));
             }
         }
-        // It may also have old copies (rules N6, N7).
+        // It may also have old copies (rule N7).
         for (key, copy) in synced.flat_map(|(_, page)| &page.sessions) {
             if let Ok(at) = sessions.binary_search_by_key(key, |(key, _)| *key)
                 && !sessions[at].1.version.covers_all(&copy.version)

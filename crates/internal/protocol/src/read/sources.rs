@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use session::{HybridTime, Incarnation, Time, VersionVector};
 
 use super::{PendingRead, ReadContext, ReadResult};
+use crate::cluster::ReasonToAsk;
 use crate::limits::{RECONNECT_GRACE_MS, SUSPECT_MS};
 use crate::store::StateRef;
 use crate::unavailable::UnavailableReason;
@@ -121,8 +122,13 @@ impl ReadContext<'_> {
 
     /// True while all known copies are from nodes that may have missed writes, and another node may
     /// yet answer. One owner that has missed nothing is enough; otherwise the merged answers count.
-    // Rule catch-up-after-pause (N7).
-    pub(super) fn awaits_current_copy(&self, read: &PendingRead, now: Time) -> bool {
+    // Rule catch-up-after-silence (N7).
+    pub(super) fn awaits_current_copy(
+        &self,
+        read: &PendingRead,
+        doubt: Option<ReasonToAsk>,
+        now: Time,
+    ) -> bool {
         // A tombstone is valid no matter which node sent it. A sign-in cannot use another's copies.
         if matches!(self.copy_for(read), Some(StateRef::Ended(_)))
             || read.has_current_answer() && !read.is_for_sign_in()
@@ -132,34 +138,19 @@ impl ReadContext<'_> {
         let mut holders = self.cluster.possible_holders(read.key.slot());
         let is_unanswered =
             |holder| self.cluster.is_reachable(holder) && !read.has_answered(holder);
-        if !self.cluster.may_have_missed_writes(now) {
+        if doubt.is_none() {
             // A holder that is silent for so long is about to be suspected.
             return read.has_stale_answer()
                 && now.since(read.started) < SUSPECT_MS
                 && holders.any(is_unanswered);
         }
         // The answers for a user have no sessions to merge, so only a comparison can help.
-        self.cluster.may_have_been_replaced(now)
+        doubt == Some(ReasonToAsk::MayWithdraw)
+            || self.cluster.may_have_been_replaced(now)
             || holders.any(|holder| {
                 is_unanswered(holder)
                     || read.is_for_user() && self.cluster.awaits_comparison_with(holder)
             })
-    }
-
-    /// True while a read without a token waits for owners whose sessions this node may have missed:
-    /// for all that are reachable, and for at least one.
-    // Rule ask-after-silence (N6).
-    pub(super) fn awaits_owners_after_silence(&self, read: &PendingRead, now: Time) -> bool {
-        if read.may_expire.is_some() || read.peer().is_some() || read.has_found_user() {
-            return false;
-        }
-        let wait_ms = self.cluster.wait_after_silence_ms(read.key, read.started, now);
-        if now.since(read.started) >= wait_ms || now >= read.deadline {
-            return false;
-        }
-        let mut owners = self.cluster.placement.owners(read.key.slot());
-        !read.has_any_answer()
-            || owners.any(|owner| self.cluster.is_reachable(owner) && !read.has_answered(owner))
     }
 
     /// True if every node that may hold the session has answered, reachable or not, heard of or
@@ -188,7 +179,7 @@ impl ReadContext<'_> {
         };
         // A cut may have stopped a change of owners for as long as it lasts.
         // Rule unknown-is-not-absent (V16).
-        let is_stuck = self.outside_holders.is_minority && read.may_expire.is_none();
+        let is_stuck = self.cluster.is_minority() && read.may_expire.is_none();
         self.has_waited_for_reconnect(read, now)
             && (is_stuck || (!self.cluster.is_catching_up_with(read.key) && !all_answered))
             && self.cluster.possible_holders(read.key.slot()).all(silent)

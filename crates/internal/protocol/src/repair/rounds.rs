@@ -258,6 +258,8 @@ pub(crate) struct Repair {
     peers: BTreeMap<Incarnation, PeerRepair>,
     interval_ms: u64,
     rounds: u64,
+    /// The comparisons up to this number began before the end of a silence (rule N7).
+    outdated: u64,
     requests: u64,
     seed: u64,
 }
@@ -269,13 +271,13 @@ pub(crate) enum RepairAction {
     Start(u64),
     /// Repeat a request of this comparison.
     Repeat(u64, RoundStep),
-    /// The comparison has failed.
-    Failed,
+    /// The comparison with this number has failed.
+    Failed(u64),
 }
 
 impl Repair {
     pub(crate) const fn new(interval_ms: u64, seed: u64) -> Self {
-        Self { peers: BTreeMap::new(), interval_ms, rounds: 0, requests: 0, seed }
+        Self { peers: BTreeMap::new(), interval_ms, rounds: 0, outdated: 0, requests: 0, seed }
     }
 
     /// Starts a comparison with `peer` at the next tick.
@@ -312,6 +314,20 @@ impl Repair {
         self.peers.get(&peer).is_some_and(|repair| repair.round.is_none() && !repair.was_ahead)
     }
 
+    /// The running comparisons go on, but may lack writes that the peers have by now.
+    pub(crate) const fn outdate_rounds(&mut self) {
+        self.outdated = self.rounds;
+    }
+
+    pub(crate) const fn is_current(&self, round: u64) -> bool {
+        round > self.outdated
+    }
+
+    pub(crate) fn has_outdated_round(&self, peer: Incarnation) -> bool {
+        let round = self.peers.get(&peer).and_then(|repair| repair.round.as_ref());
+        round.is_some_and(|round| !self.is_current(round.number))
+    }
+
     /// Stops comparing with `peer`.
     pub(crate) fn stop(&mut self, peer: Incarnation) {
         self.peers.remove(&peer);
@@ -342,9 +358,9 @@ impl Repair {
                 if now.since(round.progress) > ROUND_STALL_MS
                     && round.last_unanswered().is_none_or(&mut is_lost)
                 {
+                    due.push((*incarnation, RepairAction::Failed(round.number)));
                     peer.round = None;
                     peer.next_at = now.plus(self.interval_ms / 20);
-                    due.push((*incarnation, RepairAction::Failed));
                 } else {
                     let steps = round.repeat(now, is_lost).into_iter();
                     due.extend(

@@ -1,12 +1,12 @@
 //! Requests at a node that may have missed writes, because it has paused or refused.
-// Tests rule catch-up-after-pause (N7).
+// Tests rule catch-up-after-silence (N7).
 
 use protocol::limits::{
     HEARTBEAT_MS, MERGE_WAIT_MS, PENDING_READS_MAX, ROUND_STALL_MS, SUSPECT_MS, TICK_MS,
 };
 use protocol::{
-    Ack, Commit, CommitOutcome, KeyRange, Lifecycle, Message, OpenOutcome, UnavailableReason,
-    UserLimit,
+    Ack, Commit, CommitOutcome, KeyRange, Lane, Lifecycle, Message, OpenOutcome, Transmit,
+    UnavailableReason, UserLimit, send_in_order,
 };
 use session::reserved::NAMESPACE;
 use session::{Edit, EndReason, SessionKey, Time, UserName};
@@ -15,8 +15,8 @@ use crate::support::{
     Net, bare_commit, is_deltas, is_replication, key, key_in, key_of, name, set, user,
 };
 
-/// The shortest pause that a node always notices.
-const PAUSE_MS: u64 = 2 * HEARTBEAT_MS;
+/// The shortest pause that a node notices as one.
+const PAUSE_MS: u64 = protocol::limits::PAUSE_MS + TICK_MS;
 
 /// These hosts pause while `change` runs. Afterwards they get changes only if they ask for them.
 fn pause(net: &mut Net, hosts: &[usize], change: impl FnOnce(&mut Net)) {
@@ -251,6 +251,46 @@ fn a_comparison_from_before_the_pause_does_not_count() {
     net.run_ms(TICK_MS);
     net.inject(1, 0, Message::Same { round });
     assert!(reads_write(&mut net, 0, key(1)));
+}
+
+/// A starved node pauses again and again while it joins.
+#[test]
+fn a_pause_discards_no_comparison() {
+    let mut net = Net::with_session(2);
+    net.inject(1, 0, Message::Pull);
+    let from = net.incarnation(0);
+    let round = net.await_request(|envelope| match envelope.message {
+        Message::Root { round, .. } if envelope.from == from => Some(round),
+        _ => None,
+    });
+    pause(&mut net, &[0], |_| {});
+    net.lose(is_replication);
+    net.run_ms(TICK_MS);
+    net.inject(1, 0, Message::Same { round });
+    assert!(net.log.iter().any(|it| it.from == from && it.message == Message::Compared { round }));
+}
+
+#[test]
+fn an_answer_is_dropped_with_its_notice() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    pause(&mut net, &[0], |_| {});
+    net.log.clear();
+    net.open(2, key, None);
+    let (from, to) = (net.incarnation(0), net.incarnation(2));
+    let answers = net
+        .log
+        .iter()
+        .filter(|it| it.from == from && matches!(it.message, Message::Fetched { .. }));
+    let transmits =
+        Vec::from_iter(answers.map(|it| Transmit { to, lane: Lane::Live, envelope: it.clone() }));
+    for (has_room, expected) in [(true, 2), (false, 1)] {
+        let mut tried = 0;
+        send_in_order(transmits.clone(), |_| {
+            tried += 1;
+            has_room
+        });
+        assert_eq!(tried, expected);
+    }
 }
 
 #[test]

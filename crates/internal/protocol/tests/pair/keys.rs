@@ -4,14 +4,18 @@ use protocol::limits::{
     EXPIRED_KEPT_MS, RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX, STALLED_MS, TICK_MS,
 };
 use protocol::{
-    Ack, Commit, CommitOutcome, KeyRange, Lifecycle, Message, OpenOutcome, RangePage, StateRef,
-    Ticket, Violation,
+    Ack, Commit, CommitOutcome, CopyUse, KeyRange, Lifecycle, Message, OpenOutcome, RangePage,
+    StateRef, Ticket, Violation,
 };
 use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
 use session::{Edit, SessionKey, Time, UserName};
 
 use crate::support::membership::SLOTS;
 use crate::support::{LIFE_MS, Net, bare_commit, bytes, key, key_in, key_of, name, set, user};
+
+fn may_lack(net: &Net, host: usize, key: SessionKey) -> bool {
+    net.node(host).own_copies(key, CopyUse::Hint, net.now).is_ok_and(|copies| copies.may_lack())
+}
 
 /// All keys of the slot of `key`, in the namespace "shop".
 fn slot_of(key: SessionKey) -> KeyRange {
@@ -105,9 +109,7 @@ fn a_range_is_read_from_any_owner_or_not_at_all() {
     owners.into_iter().for_each(|owner| net.remove(owner));
     net.settle();
     let page = net.read_range(2, slot_of(key)).expect("c owns it now");
-    assert!(
-        page.sessions.is_empty() && page.may_lack && net.node(2).expects_sessions(key, net.now)
-    );
+    assert!(page.sessions.is_empty() && page.may_lack && may_lack(&net, 2, key));
     net.run_ms(protocol::limits::RETURN_WITHIN_MS);
     assert!(!net.read_range(2, slot_of(key)).expect("c owns it").may_lack);
 }
@@ -128,7 +130,7 @@ fn a_range_names_what_only_a_newcomer_has() {
     net.lose(|envelope| matches!(envelope.message, Message::Root { .. } | Message::Deltas(_)));
     net.rejoin(2);
     net.run_ms(600);
-    assert!(net.node(0).expects_sessions(brought, net.now) && !net.holds(0, brought));
+    assert!(may_lack(&net, 0, brought) && !net.holds(0, brought));
     let page = net.read_range(0, slot_of(brought)).expect("all answer");
     assert_eq!((keys(&page), page.unconfirmed), (vec![], vec![brought]));
     let page = net.read_range(2, slot_of(brought)).expect("all answer");
@@ -158,7 +160,7 @@ fn an_owner_in_an_old_layout_lists_the_sessions_that_it_has_missed() {
     let creation = session_of(&mut net, 0, &ada, 2, "x");
     net.commit(0, creation);
     assert!(net.node(2).is_authoritative_for(ada.key()) && !net.holds(2, key_of(&ada, 2)));
-    assert!(!net.node(2).serves_alone(ada.key()));
+    assert!(net.node(2).own_copies(ada.key(), CopyUse::Hint, net.now).is_err());
     assert_eq!(listed(&mut net), [key_of(&ada, 2)]);
     let page = net.read_range(2, slot_of(ada.key())).expect("the owners answer");
     assert_eq!(keys(&page), [key_of(&ada, 2)]);

@@ -199,7 +199,8 @@ fn a_write_stops_waiting_for_an_owner_whose_process_has_ended() {
     let owner = net.incarnation(0);
     let backup = net.incarnation(1);
     net.crash(0);
-    let silent = |net: &Net| Vec::from_iter(net.node(2).silent_coordinators(net.time(2)));
+    let silent =
+        |net: &Net| Vec::from_iter(net.node(2).overdue_peers(net.time(2)).map(|it| it.process));
     assert_eq!(silent(&net), []);
     net.run_until("its silence is noticed", |net| silent(net) == [owner]);
     net.drive(2, |node| node.handle_ended(backup));

@@ -17,8 +17,8 @@ use protocol::wire::Frame;
 use protocol::wire::parts::{self, Assembler};
 use protocol::{
     CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
-    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Ticket, View,
-    Violation,
+    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Ticket,
+    TrustChange, View, Violation,
 };
 use session::{
     AttributeName, Edit, EncodedValue, Incarnation, SessionId, SessionKey, Slot, Time, UserName,
@@ -75,6 +75,7 @@ pub(crate) struct Host {
     /// Later epochs that its process has heard of.
     pub(crate) behind: Vec<u64>,
     pub(crate) lost: Vec<Slot>,
+    pub(crate) trust_changes: Vec<TrustChange>,
     pub(crate) session_events: Vec<SessionEvent>,
     /// True once its process knows that it is no longer a member.
     pub(crate) removed: bool,
@@ -165,6 +166,7 @@ impl Net {
             synced: Vec::new(),
             behind: Vec::new(),
             lost: Vec::new(),
+            trust_changes: Vec::new(),
             session_events: Vec::new(),
             removed: false,
             seen: BTreeMap::new(),
@@ -372,7 +374,7 @@ impl Net {
         match packet.sent {
             Payload::Heartbeat(beat) => {
                 target.liveness.handle_heartbeat(&name, beat, now);
-                node.handle_heartbeat(Some(packet.incarnation), now);
+                node.handle_heartbeat(packet.incarnation, now);
             }
             Payload::Frame(bytes) if parts::needs_parts(&bytes) => {
                 let mut assembler = Assembler::default();
@@ -430,6 +432,7 @@ impl Net {
                 Event::Behind(_, epoch) => target.behind.push(epoch),
                 Event::LossAccepted(slots) => target.lost.extend(slots),
                 Event::Removed => target.removed = true,
+                Event::Trust(change) => target.trust_changes.push(change),
                 Event::Violation(incarnation, violation) => {
                     target.violations.push((incarnation, violation));
                 }

@@ -1,5 +1,5 @@
 //! Requests wait for a paused node, while their users go on elsewhere.
-// Tests rule catch-up-after-pause (N7).
+// Tests rule catch-up-after-silence (N7).
 
 use rustix::process::Signal;
 use test_support::client::Client;

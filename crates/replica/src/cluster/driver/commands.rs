@@ -16,7 +16,7 @@ use super::shard::{Output, Pending};
 use super::{Driver, ends, millis, shard_of};
 use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT};
 
-/// What a node that has withdrawn does with a write.
+/// What a node that has withdrawn does with a write. With `"refuse"`, it refuses all.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum IfWithdrawn {
     Refuse,
@@ -179,11 +179,6 @@ impl Driver {
         self.read_shard(key, |node| node.owns(key)) == Some(true)
     }
 
-    /// See [`Node::is_minority`]. All shards know it; `key` spreads the callers over their locks.
-    pub(crate) fn is_minority(&self, key: SessionKey) -> bool {
-        self.read_shard(key, Node::is_minority) == Some(true)
-    }
-
     /// Runs a write command, unless this node refuses writes.
     pub(super) fn ask_to_write(
         &self,
@@ -191,13 +186,11 @@ impl Driver {
         if_withdrawn: IfWithdrawn,
         command: impl FnOnce(&mut Node, Ticket, Time),
     ) -> Pending {
-        if self.majority.is_required()
-            && let Some(reason) = self.majority.unavailable_reason()
+        if let Some(reason) = self.withdrawal_reason()
+            && (if_withdrawn == IfWithdrawn::Refuse
+                || matches!(reason, UnavailableReason::NoMajority { .. }))
         {
             return Pending::Refused(reason);
-        }
-        if self.is_withdrawn() && if_withdrawn == IfWithdrawn::Refuse {
-            return Pending::Refused(UnavailableReason::Withdrawn);
         }
         self.ask(key, command)
     }

@@ -47,7 +47,7 @@ impl Driver {
                     self.take_time(peer, beat.sent);
                     self.idle_period.handle_heartbeat(beat.sent, now);
                 });
-                let from = self.peers.incarnation_of(peer);
+                let Some(from) = self.peers.incarnation_of(peer) else { return };
                 // `call_all` would end the idle period (rule D18).
                 for shard in &self.shards {
                     shard.lock().node.handle_heartbeat(from, self.clock.now());

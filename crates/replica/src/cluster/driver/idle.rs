@@ -51,11 +51,7 @@ impl Driver {
     /// Call it after a tick. Returns when the next one is due, or `None` if that is as usual.
     // Rule idle-nodes-skip-ticks (D18).
     pub(crate) fn begin_idle(&self) -> Option<Instant> {
-        if self.is_closed()
-            || self.holds_requests()
-            || self.may_restore_sessions()
-            || self.majority.is_lost()
-        {
+        if self.is_closed() || self.holds_requests() || self.may_restore_sessions() {
             return None;
         }
         // A call that gets a lock after the checks below finds this flag, and ends the idle period.

@@ -3,24 +3,28 @@
 use bytes::Bytes;
 use keyspace::{MESSAGES_WAITING_MAX, Message};
 use protocol::wire::{Frame, Publication};
-use protocol::{Event, KeyRange, Node, RangePage};
-use session::{Incarnation, SessionKey};
+use protocol::{CopyUse, Event, KeyRange, OwnCopies, RangePage, ReasonToAsk};
+use session::{Incarnation, SessionKey, Time};
 use tokio::sync::broadcast;
 
 use super::{Driver, millis};
 use crate::limits::OPEN_TIMEOUT;
 
 impl Driver {
-    /// Calls `read` under the lock of a shard, if this node may serve the slot of `key` alone.
+    /// Calls `read` under the lock of a shard. See [`protocol::Node::own_copies`].
     pub(crate) fn read_own_copies<R>(
         &self,
         key: SessionKey,
-        read: impl FnOnce(&Node) -> R,
-    ) -> Option<R> {
+        copy_use: CopyUse,
+        cluster_time: Time,
+        read: impl FnOnce(OwnCopies<'_>) -> R,
+    ) -> Result<R, ReasonToAsk> {
         if self.is_closed() || self.holds_requests() {
-            return None;
+            return Err(ReasonToAsk::NotOwner);
         }
-        self.read_shard(key, |node| node.serves_alone(key).then(|| read(node)))?
+        let result =
+            self.read_shard(key, |node| node.own_copies(key, copy_use, cluster_time).map(read));
+        result.unwrap_or(Err(ReasonToAsk::NotOwner))
     }
 
     pub(crate) fn is_own_process(&self, process: Incarnation) -> bool {

@@ -34,6 +34,7 @@ impl Driver {
             self.peers.set_incarnation(peer, incarnation);
             if let Some(incarnation) = incarnation {
                 cluster.liveness.handle_up(&name, incarnation, now);
+                cluster.note_running(&name);
             }
             self.profiles.lock().forget(&name);
             cluster.connections.insert(name, ConnectedProcess { announced, incarnation });

@@ -38,7 +38,7 @@ use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
     Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
-    UnavailableReason,
+    UnavailableReason, send_in_order,
 };
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -48,7 +48,6 @@ pub(crate) use self::commands::IfWithdrawn;
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
 use self::idle::IdlePeriod;
-pub(crate) use self::pause_recovery::PAUSE_MIN;
 use self::pause_recovery::PauseRecovery;
 pub(crate) use self::profiles::PROFILE_INTERVAL;
 use self::profiles::Profiles;
@@ -60,7 +59,6 @@ pub(crate) use self::tick::FULL;
 use self::withdrawal::SharedWithdrawal;
 pub(crate) use self::withdrawal::withdrawn_message;
 use crate::cluster::clock::Clock;
-use crate::cluster::majority::Majority;
 use crate::cluster::meters::Meters;
 use crate::cluster::peer_quota::PeerQuota;
 use crate::cluster::peers::{ClusterState, PeerDirectory};
@@ -86,7 +84,6 @@ pub(crate) struct Driver {
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
     profiles: Mutex<Profiles>,
-    pub(crate) majority: Majority,
     withdrawal: SharedWithdrawal,
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
@@ -169,7 +166,6 @@ impl Driver {
             endpoint,
             peers,
             profiles: Mutex::new(profiles),
-            majority: Majority::new(config.cluster().without_majority),
             withdrawal: SharedWithdrawal::new(config),
             meters: Meters::default(),
             log,
@@ -304,17 +300,17 @@ impl Driver {
             // The request may have been cancelled meanwhile.
             let _ = requester.send(answer);
         }
-        for Transmit { to, lane, envelope } in output.transmits.drain(..) {
+        send_in_order(output.transmits.drain(..), |Transmit { to, lane, envelope }| {
             let Some(peer) = self.peers.route(to, &envelope.message) else {
                 self.meters.sends_unlinked.count();
-                continue;
+                return false;
             };
             let lane = match lane {
                 Lane::Live => transport::Lane::Live,
                 Lane::Bulk => transport::Lane::Bulk,
             };
-            self.send(&peer, lane, &Frame::Envelope(envelope));
-        }
+            self.send(&peer, lane, &Frame::Envelope(envelope))
+        });
         for event in output.events.drain(..) {
             self.handle_event(event);
         }
@@ -328,6 +324,7 @@ impl Driver {
                 self.update_synced();
                 self.notify_membership(MembershipEvent::Changed);
             }
+            Event::Trust(change) => self.handle_trust_change(change),
             Event::Behind(..) => self.notify_membership(MembershipEvent::Changed),
             Event::LossAccepted(slots) => {
                 self.unreported_lost_slots.fetch_add(slots.len(), Ordering::Relaxed);

@@ -1,12 +1,8 @@
-//! Detects the end of a pause of this process. After a pause, the process is not ready until it
-//! knows which peers still answer.
+//! After a pause, the process is not ready until it knows which peers still answer.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-/// A process that did nothing for this time was paused: its peers have missed its heartbeats.
-pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// After a pause the process is not ready for at least this time. It then has noticed broken
 /// connections, and peers have told it of newer views.
@@ -25,11 +21,15 @@ impl PauseRecovery {
         self.0 = Some(now);
     }
 
+    pub(super) const fn has_begun(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// True until all peers answer again, or the time is up.
-    pub(super) fn is_active(&mut self, now: Instant, all_answer: impl FnOnce() -> bool) -> bool {
+    pub(super) fn is_active(&mut self, now: Instant, all_answer: bool) -> bool {
         let Some(at) = self.0 else { return false };
         let since = now.duration_since(at);
-        let is_over = since >= RECOVERY_MAX || (since >= RECOVERY_MIN && all_answer());
+        let is_over = since >= RECOVERY_MAX || (since >= RECOVERY_MIN && all_answer);
         if is_over {
             self.0 = None;
         }
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn a_process_that_never_paused_does_not_wait() {
-        assert!(!PauseRecovery::default().is_active(Instant::now(), || false));
+        assert!(!PauseRecovery::default().is_active(Instant::now(), false));
     }
 
     #[test]
@@ -53,12 +53,12 @@ mod tests {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
         pause_recovery.note_resumed(at);
         assert!(
-            pause_recovery.is_active(at + RECOVERY_MIN - ONE_MS, || true),
+            pause_recovery.is_active(at + RECOVERY_MIN - ONE_MS, true),
             "broken connections may still look alive"
         );
-        assert!(!pause_recovery.is_active(at + RECOVERY_MIN, || true));
+        assert!(!pause_recovery.is_active(at + RECOVERY_MIN, true));
         assert!(
-            !pause_recovery.is_active(at + RECOVERY_MIN, || false),
+            !pause_recovery.is_active(at + RECOVERY_MIN, false),
             "a finished recovery does not resume"
         );
     }
@@ -67,8 +67,8 @@ mod tests {
     fn bound_recovery_max() {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
         pause_recovery.note_resumed(at);
-        assert!(pause_recovery.is_active(at + RECOVERY_MAX - ONE_MS, || false));
-        assert!(!pause_recovery.is_active(at + RECOVERY_MAX, || false));
+        assert!(pause_recovery.is_active(at + RECOVERY_MAX - ONE_MS, false));
+        assert!(!pause_recovery.is_active(at + RECOVERY_MAX, false));
     }
 
     #[test]
@@ -76,6 +76,6 @@ mod tests {
         let (mut pause_recovery, at) = (PauseRecovery::default(), Instant::now());
         pause_recovery.note_resumed(at);
         pause_recovery.note_resumed(at + RECOVERY_MIN);
-        assert!(pause_recovery.is_active(at + RECOVERY_MIN, || true));
+        assert!(pause_recovery.is_active(at + RECOVERY_MIN, true));
     }
 }

@@ -5,10 +5,8 @@ use std::sync::atomic::Ordering;
 
 use protocol::{MemberName, MemoryPressure};
 use session::Incarnation;
-use tokio::time::Instant;
 
 use super::{Driver, millis};
-use crate::cluster::majority::Reachability;
 use crate::cluster::peers::Traffic;
 use crate::limits::SHARDS;
 
@@ -24,8 +22,8 @@ pub(crate) const FULL: &str = "memory for sessions is full (limits.memory): sess
 const LINK_LOST_MS: u64 = 3_000;
 
 impl Driver {
-    /// Returns the silent peers for which forwarded commits wait.
-    pub(crate) fn handle_tick(&self) -> BTreeSet<Incarnation> {
+    /// Returns the members whose ports must be [checked](Self::check_port).
+    pub(crate) fn handle_tick(&self) -> Vec<MemberName> {
         self.idle_period.handle_tick();
         self.adjust_clock();
         let traffic = self.peers.take_traffic();
@@ -54,18 +52,25 @@ impl Driver {
                 self.endpoint.disconnect(&peer, "it does not answer");
             }
         }
-        self.check_majority();
         // Only traffic changes a measurement.
         let round_trips: Vec<_> =
             traffic.iter().filter_map(|it| self.round_trip_ms(&it.peer)).collect();
-        let mut silent = BTreeSet::new();
+        let mut overdue = BTreeSet::new();
+        let mut timed_out = BTreeSet::new();
         self.call_all(|node, now| {
             for &(peer, ms) in &round_trips {
                 node.handle_round_trip(peer, ms);
             }
             node.handle_tick(now);
-            silent.extend(node.silent_coordinators(now));
+            for peer in node.overdue_peers(now) {
+                overdue.insert(peer.process);
+                timed_out.extend(peer.has_timed_out.then_some(peer.process));
+            }
         });
+        // Rule ack-level (C1): the next step of a command may be in another shard.
+        for owner in timed_out {
+            self.call_all(|node, _| node.give_up_owner(owner));
+        }
         if self.is_closed() {
             self.call_all(|node, _| node.abandon_requests());
         }
@@ -74,37 +79,7 @@ impl Driver {
         self.report_lost_slots();
         self.log_catch_up();
         self.review_fixed_log();
-        silent
-    }
-
-    /// Checks whether this node reaches a majority of the members.
-    fn check_majority(&self) {
-        if !self.majority.is_required() {
-            return;
-        }
-        let reach = {
-            let mut cluster = self.peers.cluster();
-            // A process that is not a member accepts no writes anyway.
-            let Some(own) = self.peers.own_incarnation(&cluster.view) else { return };
-            let members = cluster.view.members.len().max(self.majority.former_members());
-            let reached = cluster.reached_members(own).len();
-            if reached < members {
-                let incarnations =
-                    cluster.view.members.iter().filter_map(|m| m.incarnation).collect();
-                // In a large cluster, distant members send no heartbeats, so probe them.
-                cluster.liveness.ask(&incarnations, self.clock.now());
-            }
-            Reachability { members, reached }
-        };
-        let has_changed = self.majority.note(reach, Instant::now(), |refuses| {
-            self.call_all(|node, now| node.handle_minority(refuses, now));
-        });
-        if has_changed {
-            match self.majority.refusal() {
-                Some(refusal) => tracing::error!("{refusal}"),
-                None => tracing::info!("this node reaches a majority of the members again"),
-            }
-        }
+        self.ports_to_check(&overdue)
     }
 
     /// The process of a connected member, and the round trip to it.

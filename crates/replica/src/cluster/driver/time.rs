@@ -42,9 +42,16 @@ impl Driver {
 
     #[cfg(feature = "testing")]
     pub(crate) fn advance_clock(&self, by: std::time::Duration) {
-        self.clock.advance(by);
+        {
+            // No shard may see the step before it is told, or it would take the step for a pause.
+            let mut shards = Vec::from_iter(self.shards.iter().map(parking_lot::Mutex::lock));
+            self.clock.advance(by);
+            for shard in &mut shards {
+                shard.node.handle_skipped_time(self.clock.now());
+            }
+        }
         self.peers.cluster().liveness.forget_offsets();
-        self.call_all(protocol::Node::handle_skipped_time);
+        self.hurry_touches();
     }
 
     // Rule monotonic-time (H2).

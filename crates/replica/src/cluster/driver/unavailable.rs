@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use protocol::limits::PAUSE_MS;
 use protocol::persistence::Unrestored;
-use protocol::{ClockState, UnavailableReason};
+use protocol::{ClockState, TrustChange, UnavailableReason};
 use session::Incarnation;
 use tokio::time::Instant;
 
-use super::pause_recovery::PAUSE_MIN;
 use super::{Driver, millis};
 use crate::config::shared;
 
@@ -27,8 +27,7 @@ impl Driver {
         }
         self.pause_reason()
             .or_else(|| self.clock_reason())
-            .or_else(|| self.majority.unavailable_reason())
-            .or_else(|| self.is_withdrawn().then_some(UnavailableReason::Withdrawn))
+            .or_else(|| self.withdrawal_reason())
             .or_else(|| self.catch_up_reason())
             .or_else(|| self.hold_reason())
     }
@@ -56,11 +55,13 @@ impl Driver {
     }
 
     pub(super) fn pause_reason(&self) -> Option<UnavailableReason> {
-        let all_answer = || self.unreachable_members().is_empty();
-        self.pause_recovery
-            .lock()
-            .is_active(Instant::now(), all_answer)
-            .then_some(UnavailableReason::Paused)
+        if !self.pause_recovery.lock().has_begun() {
+            return None;
+        }
+        // Not under the lock: a shard may report a pause while the cluster is locked.
+        let all_answer = self.unreachable_members().is_empty();
+        let is_active = self.pause_recovery.lock().is_active(Instant::now(), all_answer);
+        is_active.then_some(UnavailableReason::Paused)
     }
 
     fn clock_reason(&self) -> Option<UnavailableReason> {
@@ -93,10 +94,28 @@ impl Driver {
 
     // --- what the membership task and the ticks report ---
 
-    /// Records that this process runs again after a pause.
-    pub(crate) fn handle_resumed(&self, now: Instant) {
-        tracing::warn!("this process was paused for more than {PAUSE_MIN:?}");
+    /// This process runs again after a pause.
+    pub(crate) fn note_resumed(&self, now: Instant) {
+        tracing::warn!(
+            "this process was paused for more than {:?}",
+            Duration::from_millis(PAUSE_MS)
+        );
         self.pause_recovery.lock().note_resumed(now);
+    }
+
+    pub(super) fn handle_trust_change(&self, change: TrustChange) {
+        match change {
+            TrustChange::Resumed => self.note_resumed(Instant::now()),
+            TrustChange::GaveUp(members) => {
+                let names =
+                    Vec::from_iter(members.iter().map(|it| it.0.escape_debug().to_string()));
+                tracing::warn!(
+                    "this node has stopped waiting for {}, and serves its own copies: they lack \
+                     any writes that only those members have",
+                    names.join(", ")
+                );
+            }
+        }
     }
 
     /// For this time from now on, another cluster may hold sessions that this one lacks. Each call

@@ -7,15 +7,13 @@
 //! ```text
 //!  MembershipHandle ─ commands ─► MembershipTask ◄─► MembershipMachine
 //!                                       ▲
-//!            ┌──────────────┬───────────┴──┬─────────────┐
-//!         Driver         LocalRaft       Search      RecordFile
-//!   shards, peers, log    RaftRpc         seeds     members.json
+//!            ┌──────────────┬───────────┴──┐
+//!         Driver         LocalRaft       Search
+//!   shards, peers, log    RaftRpc         seeds
 //! ```
 
-mod keyed_tasks;
 mod local_raft;
 mod raft_rpc;
-mod record_file;
 mod search;
 mod task;
 

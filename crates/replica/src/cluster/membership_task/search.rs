@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 use transport::{Endpoint, IdentifyError, Obstacle};
 
-use super::keyed_tasks::KeyedTasks;
+use crate::cluster::keyed_tasks::KeyedTasks;
 use crate::cluster::peers::member_name;
 use crate::config::Address;
 
@@ -124,9 +124,14 @@ async fn search(
         round += usize::from(is_round);
         let in_turn = lost.get(round / ROUNDS_PER_LOST % lost.len().max(1));
         let in_turn = in_turn.filter(|_| round.is_multiple_of(ROUNDS_PER_LOST));
-        if is_round && (!is_member || resolved_at.elapsed() >= RESOLVE_INTERVAL) {
+        let is_due = is_round && (!is_member || resolved_at.elapsed() >= RESOLVE_INTERVAL);
+        if is_due {
             resolved_at = Instant::now();
-            for target in &targets {
+        }
+        for target in &targets {
+            // A removed member counts as silent until its address has been asked (rule G14).
+            let is_new = is_round && !found.borrow().has_looked_up(target);
+            if is_due || is_new {
                 lookups.start((*target).clone(), resolve((*target).clone()));
             }
         }

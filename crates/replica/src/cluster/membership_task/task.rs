@@ -13,13 +13,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use transport::{NodeName, PeerAddress};
 
-use super::keyed_tasks::KeyedTasks;
 use super::local_raft::LocalRaft;
-use super::record_file::RecordFile;
 use super::search::Search;
 use crate::cluster::driver::{Driver, MembershipEvent};
+use crate::cluster::keyed_tasks::KeyedTasks;
 use crate::cluster::peers::{member_name, name_in_use};
-use crate::config::{Config, WithoutMajority, shared};
+use crate::config::{Config, shared};
 use crate::limits::{COMMIT_TIMEOUT, FIRST_JOIN_TIMEOUT};
 use crate::machine::own_address_towards;
 
@@ -73,7 +72,6 @@ pub(super) struct MembershipTask {
     raft: LocalRaft,
     search: Search,
     proposals: KeyedTasks<ProposalKind, Result<(), ProposeError>>,
-    record_file: RecordFile,
     /// The callers that wait until this node has left.
     leaving: Vec<oneshot::Sender<()>>,
     /// The callers that wait until this process may exit.
@@ -88,16 +86,11 @@ impl MembershipTask {
         progress: watch::Sender<Progress>,
     ) -> Self {
         let settings = settings(config);
-        let data_dir = config.node().data_dir.as_deref();
-        let (record_file, record) = match data_dir {
-            Some(data_dir) if settings.needs_majority => RecordFile::open(data_dir, &local.name),
-            Some(_) | None => Default::default(),
-        };
         let search = Search::start(driver.endpoint.clone(), settings.seeds.clone());
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
-            machine: MembershipMachine::new(local, settings, record),
+            machine: MembershipMachine::new(local, settings),
             driver: driver.clone(),
             started: Instant::now(),
             ticks,
@@ -106,7 +99,6 @@ impl MembershipTask {
             raft: LocalRaft::new(driver),
             search,
             proposals: KeyedTasks::default(),
-            record_file,
             leaving: Vec::new(),
             finishing: Vec::new(),
         }
@@ -178,7 +170,7 @@ impl MembershipTask {
             problem.filter(|it| it.prevents_links()).map(|it| it.to_string())
         });
         self.progress.send_replace(progress);
-        self.driver.expect_nodes(self.machine.expected_nodes());
+        self.driver.handle_census(self.machine.census());
 
         // Rule idle-nodes-skip-ticks (D18).
         let idle_until = self.machine.idle_until();
@@ -302,6 +294,7 @@ impl MembershipTask {
                 let members = self.machine.force_recovery(self.driver.unreachable_members());
                 self.carry_out_actions().await;
                 if members.is_ok() {
+                    self.machine.give_up_missing_nodes();
                     self.driver.note_others_gone();
                 }
                 let _ = done.send(members);
@@ -309,7 +302,8 @@ impl MembershipTask {
             Command::Restore(done) => _ = done.send(self.give_up_missing_logs()),
             Command::Forget(address, done) => {
                 let is_forgotten = self.machine.forget(address);
-                if self.machine.expected_nodes() <= self.driver.peers.cluster().view.members.len() {
+                if self.machine.census().expected <= self.driver.peers.cluster().view.members.len()
+                {
                     self.driver.note_others_gone();
                 }
                 let _ = done.send(is_forgotten);
@@ -426,7 +420,7 @@ impl MembershipTask {
             }
             Action::PassViewOn(view) => {
                 driver.hold_requests(true);
-                driver.expect_nodes(self.machine.expected_nodes());
+                driver.handle_census(self.machine.census());
                 driver.handle_view(&view);
                 // The view says which of the connected processes are members.
                 self.observe();
@@ -435,7 +429,6 @@ impl MembershipTask {
             Action::ExpectOtherCluster(time) => driver.expect_other_cluster(time),
             Action::ExpectSessions(unrestored) => driver.expect_sessions(unrestored),
             Action::NoteLackOfMembers(lacks) => driver.note_lack_of_members(lacks),
-            Action::RequireMajorityOf(members) => driver.majority.require_majority_of(members),
 
             Action::SendList(peer, id) => {
                 if let Some(list) = driver.log.as_ref().and_then(|log| log.list())
@@ -444,7 +437,6 @@ impl MembershipTask {
                     self.machine.handle_list_sent(peer, id);
                 }
             }
-            Action::Record(last) => self.record_file.write(last),
             Action::CountRefusedSnapshot => driver.meters.cluster_snapshots_refused.count(),
 
             Action::ReportLeft => self.leaving.drain(..).for_each(|done| _ = done.send(())),
@@ -483,10 +475,10 @@ fn settings(config: &Config) -> Settings {
     Settings {
         seeds: cluster.seeds.iter().map(ToString::to_string).collect(),
         expect: cluster.expect,
+        is_expect_set: cluster.is_expect_set,
         voters: cluster.voters,
         voter_replace_after: cluster.voter_replace_after,
         return_within: cluster.return_within,
-        needs_majority: cluster.without_majority == WithoutMajority::Refuse,
         configured: config.replication().configured(),
         ack_required: config.replication().ack_required,
         commit_timeout: COMMIT_TIMEOUT,

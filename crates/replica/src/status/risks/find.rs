@@ -37,7 +37,7 @@ pub(crate) struct Facts {
     /// True for a fixed member that cannot hold the sessions of a larger one.
     pub(super) is_too_small: bool,
     pub(super) has_evicted_users: bool,
-    pub(super) is_withdrawn: bool,
+    pub(super) withdrawal: Option<UnavailableReason>,
     pub(super) has_log: bool,
     pub(super) log_problem: Option<String>,
     pub(super) certificate: Option<CertificateProblem>,
@@ -125,9 +125,7 @@ impl Facts {
 }
 
 fn withdrawn(facts: &Facts) -> Option<String> {
-    if !facts.is_withdrawn {
-        return None;
-    }
+    let reason = facts.withdrawal?;
     let mut addresses = facts.progress.remembered.clone();
     for member in facts.view.members.iter().filter(|it| facts.silent.contains(&it.name)) {
         addresses.insert(member.address.to_string(), Some(member.name.clone()));
@@ -139,7 +137,7 @@ fn withdrawn(facts: &Facts) -> Option<String> {
             None => address.escape_debug().to_string(),
         });
     }
-    let message = withdrawn_message(&nodes, facts.has_fixed_members);
+    let message = withdrawn_message(reason, &nodes, facts.has_fixed_members);
     // This names a seed that does not resolve, and so has no address.
     match &facts.progress.isolation {
         Some(isolation) => Some(format!("{message}; {isolation}")),

@@ -54,7 +54,7 @@ impl Shared {
             is_full: driver.is_full(),
             is_too_small: driver.is_too_small(),
             has_evicted_users: driver.has_evicted_users(),
-            is_withdrawn: driver.is_withdrawn(),
+            withdrawal: driver.withdrawal_reason(),
             has_log: driver.log.is_some(),
             log_problem: driver.log.as_ref().and_then(|log| log.status().problem),
             certificate: driver.endpoint.certificate_problem(),

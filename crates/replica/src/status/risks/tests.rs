@@ -35,7 +35,7 @@ pub(super) fn cluster(members: usize, copies: Copies) -> Facts {
         is_full: false,
         is_too_small: false,
         has_evicted_users: false,
-        is_withdrawn: false,
+        withdrawal: None,
         has_log: false,
         log_problem: None,
         certificate: None,

@@ -46,7 +46,20 @@ fn troubled_clusters() -> Vec<Facts> {
         Facts { expect: 2, has_empty_seeds_variable: true, ..cluster(1, Copies::All) },
         cluster(1, TWO),
         Facts { silent: ["n3".into()].into(), ..healthy() },
-        Facts { is_full: true, has_evicted_users: true, is_withdrawn: true, ..healthy() },
+        Facts {
+            is_full: true,
+            has_evicted_users: true,
+            withdrawal: Some(UnavailableReason::Withdrawn),
+            ..healthy()
+        },
+        Facts {
+            withdrawal: Some(UnavailableReason::Outnumbered { reached: 1, silent: 2 }),
+            ..healthy()
+        },
+        Facts {
+            withdrawal: Some(UnavailableReason::NoMajority { reached: 1, members: 3 }),
+            ..healthy()
+        },
         Facts { recent_unavailable: Some(UnavailableReason::NoAnswer), ..healthy() },
     ];
     for problem in [

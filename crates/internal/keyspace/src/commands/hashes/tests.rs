@@ -134,25 +134,7 @@ async fn a_later_expire_or_persist_holds_for_all_records() {
     }
 }
 
-/// Tests rule ask-after-silence (N6): the record without an expiry ends with the other one.
-#[tokio::test]
-async fn after_a_pause_a_hash_that_looks_expired_by_one_record_asks_the_peers() {
-    let keys = TestHost::after_pause().keyspace();
-    for field in [b"a", b"b"] {
-        keys.write_fields(KEY, Entry::default(), &[write_field(field, b"10")]).await.unwrap();
-    }
-    let mut one_side = keys.entry(KEY).await.unwrap();
-    one_side.live.truncate(1);
-    keys.write_expiry_time(&one_side, one_side.now.plus(100)).await.unwrap();
-    *keys.host().fetches.lock() = 0;
-    assert_eq!(keys.hash(KEY).await.unwrap().len(), 2);
-    assert_eq!(*keys.host().fetches.lock(), 0, "a hit asks nobody");
-    keys.host().advance_clock(Duration::from_millis(100));
-    assert_eq!(keys.hash(KEY).await.unwrap().len(), 0);
-    assert_eq!(*keys.host().fetches.lock(), 1);
-}
-
-/// Tests rule catch-up-after-pause (N7): the end of an expired record would reach all nodes.
+/// Tests rule catch-up-after-silence (N7): the end of an expired record would reach all nodes.
 #[tokio::test]
 async fn just_after_a_refusal_a_write_keeps_a_hash_that_the_majority_has_prolonged() {
     let [host, majority] = TestHost::pair();

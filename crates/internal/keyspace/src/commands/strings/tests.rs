@@ -99,30 +99,34 @@ async fn a_final_name_is_not_overwritten_directly_after_its_deletion() {
     }
 }
 
-/// Tests rule ask-after-silence (N6).
+/// Tests rule catch-up-after-silence (N7). A write or the sweep would end an expired key on all nodes.
 #[tokio::test]
-async fn after_a_pause_a_miss_asks_the_peers_and_needs_no_answer() {
-    let keys = TestHost::after_pause().keyspace();
-    assert_eq!(keys.get_local(KEY, |_| ()), None);
-    assert_eq!(keys.get(KEY).await, Ok(None));
-    assert_eq!(*keys.host().fetches.lock(), 1);
-    set(&keys).await;
-    *keys.host().fetches.lock() = 0;
-    assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
-    assert_eq!(*keys.host().fetches.lock(), 0, "a hit asks nobody");
+async fn after_a_silence_a_key_is_neither_missing_nor_expired_nor_old() {
+    let [host, peer] = TestHost::pair();
+    let [keys, peer] = [&host, &peer].map(TestHost::keyspace);
+    let [created, prolonged, changed] = [b"a", b"b", b"c"].map(|name| Key { database: 0, name });
+    keys.set(prolonged, b"old", Expiry::InMs(500), Condition::Always).await.unwrap();
+    keys.set(changed, b"old", Expiry::Never, Condition::Always).await.unwrap();
+    *host.is_replication_late.lock() = true;
+    for key in [prolonged, created, changed] {
+        peer.set(key, b"new", Expiry::Never, Condition::Always).await.unwrap();
+    }
+    host.end_silence();
+    for key in [prolonged, created, changed] {
+        assert_eq!(keys.get_local(key, |_| ()), None);
+        assert_eq!(keys.get(key).await, Ok(Some(b"new".to_vec())));
+    }
 }
 
-/// Tests rule ask-after-silence (N6): a peer may have prolonged the key during the pause. A write or
-/// the sweep would end it on all nodes.
+/// Tests rule withdraw-when-outnumbered (G14).
 #[tokio::test]
-async fn after_a_pause_a_key_that_looks_expired_asks_the_peers_too() {
-    let keys = TestHost::after_pause().keyspace();
-    keys.set(KEY, b"ada", Expiry::InMs(100), Condition::Always).await.unwrap();
-    keys.host().advance_clock(Duration::from_millis(100));
-    *keys.host().fetches.lock() = 0;
+async fn a_node_that_has_withdrawn_fails_each_read_at_once() {
+    let [host, _peer] = TestHost::pair();
+    let keys = host.keyspace();
+    set(&keys).await;
+    host.with_node(|node, now| node.handle_minority(true, now));
     assert_eq!(keys.get_local(KEY, |_| ()), None);
-    assert_eq!(keys.get(KEY).await, Ok(None));
-    assert_eq!(*keys.host().fetches.lock(), 1);
+    assert_eq!(keys.get(KEY).now_or_never(), Some(Err(crate::KeyspaceError::NotReady)));
 }
 
 /// A dropped write waits until the owners have the deletion, but only while that may be on its way.
@@ -141,7 +145,7 @@ async fn bound_marker_spreads_ms() {
     }
 }
 
-/// Tests rule catch-up-after-pause (N7): a minority meets the others again, and has yet to catch up.
+/// Tests rule catch-up-after-silence (N7): a minority meets the others again, and has yet to catch up.
 #[tokio::test]
 async fn a_key_that_the_majority_has_prolonged_is_neither_absent_nor_swept() {
     let [host, majority] = TestHost::pair();
@@ -156,7 +160,7 @@ async fn a_key_that_the_majority_has_prolonged_is_neither_absent_nor_swept() {
     assert_eq!(keys.get(KEY).await, Ok(Some(b"ada".to_vec())));
 }
 
-/// Tests rule catch-up-after-pause (N7).
+/// Tests rule catch-up-after-silence (N7).
 #[tokio::test]
 async fn just_after_a_refusal_commands_see_what_the_majority_has_done() {
     let [host, majority] = TestHost::pair();

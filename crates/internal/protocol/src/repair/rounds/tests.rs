@@ -252,7 +252,7 @@ fn bound_round_stall_ms() {
     tick(&mut repair, NOW.plus(ROUND_STALL_MS));
     assert!(repair.round_mut(PEER, number).is_some());
     let failed = NOW.plus(ROUND_STALL_MS + 1);
-    assert_eq!(tick(&mut repair, failed), [(PEER, RepairAction::Failed)]);
+    assert_eq!(tick(&mut repair, failed), [(PEER, RepairAction::Failed(1))]);
     let due = tick(&mut repair, failed.plus(INTERVAL_MS / 20));
     assert_eq!(due, [(PEER, RepairAction::Start(number + 1))]);
     assert!(repair.round_mut(PEER, number).is_none(), "late answers are ignored");

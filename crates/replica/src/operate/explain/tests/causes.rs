@@ -81,7 +81,7 @@ async fn logs_are_named_while_they_may_have_the_session() {
 async fn a_cause_of_the_whole_node_comes_before_that_of_the_shard() {
     let mut visit = Visit::without_session().await;
     visit.replica.shared.driver.expect_other_cluster(LONG);
-    visit.replica.shared.driver.handle_resumed(Instant::now() + LONG);
+    visit.replica.shared.driver.note_resumed(Instant::now() + LONG);
     assert_eq!(
         visit.assert_all_name(UnavailableReason::Paused).await,
         StatusCode::SERVICE_UNAVAILABLE

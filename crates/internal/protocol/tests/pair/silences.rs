@@ -1,9 +1,8 @@
 //! A request without a token, at a node that has heard from no peer for a while.
+// Tests rule catch-up-after-silence (N7).
 
-use protocol::limits::{
-    HEARTBEAT_MS, PENDING_READS_MAX, RECONNECT_GRACE_MS, STALLED_MS, SUSPECT_MS, TICK_MS,
-};
-use protocol::{Ack, Commit, KeyRange, OpenOutcome};
+use protocol::limits::{HEARTBEAT_MS, PAUSE_MS, RECONNECT_GRACE_MS, SUSPECT_MS, TICK_MS};
+use protocol::{Ack, Commit, KeyRange, OpenOutcome, TrustChange};
 use session::Edit;
 use session::reserved::{EXPIRES_AT, NAMESPACE};
 
@@ -52,7 +51,6 @@ fn miss_ms(net: &mut Net) -> u64 {
     net.now.since(began)
 }
 
-/// Tests rule ask-after-silence (N6).
 #[test]
 fn a_node_that_resumes_finds_a_session_before_its_first_tick() {
     for (count, writer) in [(2, 1), (3, 1), (3, 2)] {
@@ -67,7 +65,7 @@ fn a_node_that_resumes_finds_a_session_in_a_range() {
     assert_eq!((page.unconfirmed, page.may_lack), (vec![key(1)], false));
 }
 
-/// Tests rule ask-after-silence (N6): the Redis port would end a key whose copy looks expired.
+/// The Redis port would end a key whose copy looks expired.
 #[test]
 fn a_node_that_resumes_finds_the_later_expiry_of_a_peer_in_a_range() {
     for (count, writer) in [(2, 1), (3, 1), (3, 2)] {
@@ -171,47 +169,83 @@ fn a_node_without_a_running_peer_does_not_wait_after_a_pause() {
     }
 }
 
-/// The same holds for a survivor. One of five nodes suspects its peers later than one of two.
+/// One of five nodes suspects its peers later than one of two.
 #[test]
-fn a_node_that_is_cut_off_waits_briefly_and_then_no_more() {
+fn a_node_that_needs_no_peers_serves_its_copies_from_two_seconds_after_a_cut() {
     for count in [2, 5] {
         let mut net = Net::synced(count);
         net.isolate(0);
         let cut = net.now;
+        net.run_ms(SILENCE_MS);
+        assert!(miss_ms(&mut net) > 0 && net.now.since(cut) <= SUSPECT_MS + TICK_MS);
+        assert!(matches!(net.hosts[0].trust_changes[..], [TrustChange::GaveUp(_)]));
         while net.now.since(cut) < 3 * SUSPECT_MS {
-            let limit_ms = if net.now.since(cut) <= SUSPECT_MS { STALLED_MS } else { 0 };
-            assert!(miss_ms(&mut net) <= limit_ms, "{} ms after the cut", net.now.since(cut));
+            assert_eq!(miss_ms(&mut net), 0, "{} ms after the cut", net.now.since(cut));
             net.run_ms(TICK_MS);
         }
     }
 }
 
 #[test]
-fn a_request_waits_once_in_a_cut_but_for_each_miss_after_a_pause() {
-    let asks = |net: &Net, began| net.node(0).may_have_missed_sessions(key(2), began, net.now);
+fn a_node_finds_a_write_from_within_a_cut() {
+    for cut_ms in [SILENCE_MS, 10_000] {
+        let mut net = Net::with_session(2);
+        net.isolate(0);
+        net.lose_replication_from(1);
+        net.write(1, key(1), "new");
+        net.run_ms(cut_ms);
+        net.reconnect();
+        net.run_ms(HEARTBEAT_MS + TICK_MS);
+        let OpenOutcome::Session { session, .. } = net.open(0, key(1), None) else { panic!() };
+        assert!(session.attributes.register("register").is_some(), "a cut of {cut_ms} ms");
+    }
+}
+
+/// On a full link, heartbeats are late while data arrives.
+#[test]
+fn any_message_is_a_sign_of_life() {
     let mut net = Net::synced(2);
     net.isolate(0);
-    net.run_ms(SILENCE_MS);
-    let began = net.now;
-    assert!(asks(&net, began));
-    assert_eq!(miss_ms(&mut net), STALLED_MS);
-    assert!(!asks(&net, began) && asks(&net, net.now));
-
-    let mut net = resumed(2, 1, 3_000);
-    let began = net.now.minus(3_000);
-    assert!(asks(&net, began), "before the first tick");
-    net.run_ms(RECONNECT_GRACE_MS);
-    assert!(asks(&net, began));
+    for _ in 0..15 {
+        net.run_while_heard(1, 0, 100);
+        assert!(!net.node(0).may_have_missed_writes(net.now));
+    }
 }
 
 #[test]
-fn a_miss_stays_a_miss_if_no_peer_answers() {
-    let mut net = healed(3 * HEARTBEAT_MS);
+fn a_new_process_of_the_only_peer_raises_no_doubt() {
+    let mut net = Net::synced(2);
     net.crash(1);
-    let hurried = net.ask_open_within(0, key(2), None, TICK_MS);
-    let tickets: Vec<_> = (0..=PENDING_READS_MAX).map(|_| net.ask_open(0, key(2), None)).collect();
-    net.run_ms(TICK_MS);
-    assert_eq!(net.hosts[0].opened[&hurried], OpenOutcome::NotFound);
-    net.run_ms(RECONNECT_GRACE_MS);
-    assert!(tickets.iter().all(|ticket| net.hosts[0].opened[ticket] == OpenOutcome::NotFound));
+    net.run_ms(3 * SUSPECT_MS);
+    net.lose(is_replication);
+    net.start(1);
+    net.run_ms(SILENCE_MS);
+    assert!(!net.node(0).may_have_missed_writes(net.now));
+}
+
+#[test]
+fn bound_pause_ms() {
+    for (gap_ms, has_paused) in [(PAUSE_MS, false), (PAUSE_MS + 1, true)] {
+        let mut net = Net::synced(2);
+        let now = net.now;
+        net.drive(0, |node| node.handle_tick(now));
+        net.drive(0, |node| node.handle_tick(now.plus(gap_ms)));
+        assert_eq!(net.hosts[0].trust_changes.contains(&TrustChange::Resumed), has_paused);
+    }
+}
+
+/// The last two nodes stall in turn. Only the time in which a node runs counts.
+#[test]
+fn a_read_outlasts_the_pauses_of_its_node() {
+    let mut net = Net::with_session(2);
+    net.hosts[1].is_paused = true;
+    net.run_ms(SILENCE_MS);
+    let ticket = net.ask_open(0, key(1), None);
+    for _ in 0..3 {
+        net.hosts[0].is_paused = true;
+        net.run_ms(3_000);
+        net.hosts[0].is_paused = false;
+        net.run_ms(HEARTBEAT_MS);
+    }
+    assert!(matches!(net.hosts[0].opened[&ticket], OpenOutcome::Session { .. }));
 }
