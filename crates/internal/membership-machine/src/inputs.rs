@@ -25,7 +25,7 @@ pub struct LocalNode {
     pub zone: Zone,
     /// Random number of this start of the process.
     pub start: u64,
-    /// If its keys do not open its log: when that log is older than `persistence.max_age`.
+    /// If its keys do not open its log: when that log no longer keeps it from founding a cluster.
     pub foreign_log_expires: Option<Time>,
     /// True if its log shows that it may go on as the only member, as it was before its stop.
     pub resumes_alone: bool,

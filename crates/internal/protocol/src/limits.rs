@@ -353,12 +353,17 @@ pub const SYNC_WAIT_MS: u64 = 3_000;
 /// Start numbers that a log remembers. Other logs name only processes that ran last.
 pub const LOG_STARTS_MAX: usize = 64;
 
-/// Processes that a log remembers: four rollouts of the largest cluster within `persistence.max_age`.
+/// Processes that a log remembers: eighty rollouts of 50 nodes. A log from before them counts as
+/// missing.
 pub const KNOWN_PROCESSES_MAX: usize = 4_096;
 
 /// Stops whose sessions a node keeps set aside. Each may take as much room as its log, so the one
 /// that matters least goes.
 pub const STOPS_MAX: usize = 4;
+
+/// No restart or reboot takes this long, in milliseconds. Afterwards a cluster that has gone on stops
+/// preparing for a log, although `persistence.max_age` may allow it for weeks.
+pub const LONG_ABSENCE_MS: u64 = 3_600_000;
 
 /// How often an idle node records that it still serves, in milliseconds.
 pub const SERVED_INTERVAL_MS: u64 = 60_000;

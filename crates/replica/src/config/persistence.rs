@@ -9,9 +9,12 @@ use super::Config;
 use super::check::Checker;
 use super::error::Fault;
 use super::section::ClusterSection;
-use super::units::{HOUR, SECOND};
+use super::units::SECOND;
 
 const DIR: &str = "persistence.dir";
+
+/// No session lives longer.
+const MAX_AGE: Duration = Duration::from_millis(session::ABSOLUTE_TIMEOUT_MS_MAX);
 
 /// `[persistence]`: sessions that survive a stop of all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +48,7 @@ pub(super) fn read(
         let remedy = "use cluster.seeds: fixed members do not agree on who ran last";
         checker.refuse(DIR, Fault::not_with("several cluster.members", remedy));
     }
-    // No session lives longer.
-    let max_age = checker.duration("persistence.max_age", HOUR, SECOND..=30 * 24 * HOUR);
+    let max_age = checker.duration("persistence.max_age", MAX_AGE, SECOND..=MAX_AGE);
     let without_all_logs =
         checker.get("persistence.without_all_logs").unwrap_or(WithoutAllLogs::SetAside);
     PersistenceSection { dir, max_age, without_all_logs }

@@ -122,6 +122,11 @@ impl Folder {
         folders
     }
 
+    /// The folder of another node in the same `persistence.dir`, not locked.
+    pub(super) fn neighbour(&self, name: &str) -> Option<Self> {
+        Some(Self::unlocked(self.path.parent()?, name.parse().ok()?))
+    }
+
     fn unlocked(dir: &Path, name: NodeName) -> Self {
         let path = dir.join(name.as_str());
         Self {
@@ -178,7 +183,7 @@ impl Folder {
         let path = self.path.join(LOCK);
         // On a read-only disk, the log can still be read.
         let file = create(&path).or_else(|error| File::open(&path).map_err(|_| error))?;
-        (self.volume.try_lock)(&file).map_err(|error| match error {
+        self.try_lock(&file).map_err(|error| match error {
             TryLockError::Error(error) => {
                 io::Error::other(format!("the volume must support file locks: {error}"))
             }
@@ -187,6 +192,32 @@ impl Folder {
         self.lock = Some(Lock { claim: self.claim()?, _file: file });
         self.delete_new();
         Ok(())
+    }
+
+    /// Waits out a process that only [asks whether the folder is free](Self::is_free).
+    fn try_lock(&self, file: &File) -> Result<(), TryLockError> {
+        let until = Instant::now() + LOCK_TIMEOUT;
+        loop {
+            let locked = (self.volume.try_lock)(file);
+            let is_held = matches!(locked, Err(TryLockError::WouldBlock));
+            if !is_held || !self.has_no_owner() || Instant::now() >= until {
+                return locked;
+            }
+            // Two processes that take the folder must not keep meeting each other's questions.
+            let share = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+            std::thread::sleep(LOCK_POLL_INTERVAL.mul_f64(share));
+        }
+    }
+
+    /// True if no process has the folder. On a network volume, a crashed process still has it: it
+    /// may only be paused.
+    pub(super) fn is_free(&self) -> bool {
+        self.has_no_owner() && matches!(self.path.join(OWNER).try_exists(), Ok(false))
+    }
+
+    /// Takes a shared lock for a moment, which only the lock of an owner prevents.
+    fn has_no_owner(&self) -> bool {
+        File::open(self.path.join(LOCK)).is_ok_and(|file| file.try_lock_shared().is_ok())
     }
 
     fn claim(&self) -> io::Result<Option<Claim>> {
@@ -411,6 +442,8 @@ fn create_private_dir(path: &Path, sync: impl FnMut(&Path) -> io::Result<()>) ->
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use super::*;
 
     impl Folder {
@@ -507,6 +540,34 @@ mod tests {
         let mut delete = |sync| folder.retire_log(|log| fs::remove_file(log), sync).is_ok();
         let fail: fn(&Path) -> io::Result<()> = |_| Err(io::Error::other("the disk fails"));
         assert_eq!([fail, fail, sync_dir, fail].map(&mut delete), [false, false, true, true]);
+    }
+
+    /// Tests rule free-logs-are-borrowed (J12).
+    #[test]
+    fn a_process_that_asks_whether_a_folder_is_free_keeps_no_owner_out() {
+        let dir = tempfile::tempdir().unwrap();
+        drop(folder(dir.path()));
+        let mut owner = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        // The first attempt meets the question.
+        owner.volume.try_lock = |file| {
+            static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+            let is_first = ATTEMPTS.fetch_add(1, Ordering::Relaxed) == 0;
+            if is_first { Err(TryLockError::WouldBlock) } else { file.try_lock() }
+        };
+        assert!(owner.is_free());
+        owner.lock().unwrap();
+        assert!(!owner.is_free());
+    }
+
+    /// Tests rule free-logs-are-borrowed (J12).
+    #[test]
+    fn without_shared_locks_a_folder_is_free_only_after_a_clean_stop() {
+        let dir = tempfile::tempdir().unwrap();
+        let other = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        let owner = Folder::without_shared_locks(dir.path(), NEVER).unwrap();
+        assert!(!other.is_free());
+        drop(owner);
+        assert!(other.is_free());
     }
 
     fn folder(dir: &Path) -> Folder {

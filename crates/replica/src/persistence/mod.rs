@@ -10,6 +10,7 @@
 //!
 //! The decisions are in [`protocol::persistence`].
 
+mod borrow;
 mod claim;
 mod content;
 mod control;
@@ -39,6 +40,7 @@ use crate::error::StopError;
 use crate::fatal::Fatal;
 use crate::limits::SHARDS;
 use crate::read_mostly::ReadMostly;
+use borrow::Borrower;
 use content::Content;
 pub(crate) use control::LogControl;
 use file::{Reader, Unreadable};
@@ -51,6 +53,10 @@ use writer::{Disk, Scope, Writer};
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A log with another key keeps its node from founding a cluster until it is this old, in
+/// milliseconds. That is time to undo a wrong secret. An operator who meant it must not wait for weeks.
+const FOREIGN_LOG_WAIT_MS: u64 = 3_600_000;
 
 /// The log of this node in `persistence.dir`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -89,12 +95,23 @@ struct Loading {
 }
 
 impl Loading {
+    fn with_slot<T>(&self, slot: Slot, call: impl FnOnce(&mut Store) -> T) -> T {
+        self.with_store(usize::from(slot.number() / (Slot::COUNT / SHARDS)), call)
+    }
+
+    fn sessions(&self) -> usize {
+        self.shards.borrow().iter().map(|shard| shard.store().sessions()).sum()
+    }
+
     fn discard_sessions(&self) {
-        for slot in (0..Slot::COUNT).filter_map(Slot::new) {
-            let shard = usize::from(slot.number() / (Slot::COUNT / SHARDS));
-            self.with_store(shard, |store| store.discard_sessions(slot, self.now));
+        for slot in all_slots() {
+            self.with_slot(slot, |store| store.discard_sessions(slot, self.now));
         }
     }
+}
+
+fn all_slots() -> impl Iterator<Item = Slot> {
+    (0..Slot::COUNT).filter_map(Slot::new)
 }
 
 impl Stores for Loading {
@@ -142,7 +159,7 @@ impl LogSettings {
 /// A log that is loaded, and names this process as its writer.
 pub(crate) struct OpenLog {
     pub(crate) control: Arc<LogControl>,
-    /// If the log has another key: when it is older than `persistence.max_age`.
+    /// If the log has another key: when it no longer keeps the node from founding a cluster.
     pub(crate) foreign_log_expires: Option<Time>,
     writer: Writer,
 }
@@ -163,14 +180,14 @@ impl OpenLog {
         let mut foreign_log_expires = None;
         if matches!(disk, Disk::Foreign) {
             // The times inside of that log cannot be read.
-            foreign_log_expires =
-                Some(now.minus(millis_since_write(&folder)).plus(policy.max_age_ms));
+            let written = now.minus(millis_since_write(&folder));
+            foreign_log_expires = Some(written.plus(policy.max_age_ms.min(FOREIGN_LOG_WAIT_MS)));
         }
         let mut writer = Writer::new(folder, keys, disk, served);
         failure.inspect(|error| writer.fail(error));
         let start = options.incarnation.0;
         let found = FoundLog { summary, served, sessions };
-        let (own, verdict) = OwnLog::new(found, &options.name, start, policy, now);
+        let (mut own, verdict) = OwnLog::new(found, &options.name, start, policy, now);
         let stores = Loading { shards: RefCell::new(shards), now };
         match verdict {
             Verdict::Keep => tracing::debug!(sessions, "restore: keeping the sessions of the log"),
@@ -184,11 +201,13 @@ impl OpenLog {
                  longer than persistence.max_age"
             ),
         }
+        let borrower = Borrower::new(&stores, &token_keys, &options);
         if verdict != Verdict::Keep {
             stores.discard_sessions();
         }
+        let has_borrowed = borrower.borrow_free_logs(&mut own, writer.folder());
         stores.shards.borrow_mut().iter_mut().for_each(|shard| shard.store_mut().keep_log());
-        if verdict != Verdict::Keep {
+        if verdict != Verdict::Keep || has_borrowed {
             writer.replace_log(own.summary(), &stores);
         }
         let control = LogControl::new(own, policy, notice);

@@ -31,7 +31,7 @@ impl SetAside {
     /// Copies the sessions of the stores.
     // Rule set-aside-at-start (J4).
     pub(super) fn write(&mut self, id: u64, folder: &Folder, keys: &TokenKeys, from: &impl Stores) {
-        if write_file(id, folder, keys, records(from)).is_err() {
+        if write_sessions(id, folder, keys, from).is_err() {
             self.in_memory.insert(id, records(from).collect());
         }
     }
@@ -92,6 +92,16 @@ impl SetAside {
             self.listed = Some(listed);
         }
     }
+}
+
+/// Copies the sessions of the stores to the file with this id.
+pub(super) fn write_sessions(
+    id: u64,
+    folder: &Folder,
+    keys: &TokenKeys,
+    from: &impl Stores,
+) -> io::Result<()> {
+    write_file(id, folder, keys, records(from))
 }
 
 fn write_file(

@@ -147,6 +147,10 @@ impl Writer {
         }
     }
 
+    pub(super) const fn folder(&self) -> &Folder {
+        &self.folder
+    }
+
     pub(super) const fn served(&self) -> Time {
         self.served
     }

@@ -20,9 +20,9 @@
 //! new process notes about the previous one: its last view, when it last served, and how many
 //! sessions it left. For a stop, each known process that is not a member now is one of these:
 //!
-//! - *Settled*: nobody waits for it. It has left in order, a new process has taken over its log,
-//!   or the members have [given that log up](OwnLog::give_up). Members tell each other in a
-//!   [`ProcessList`].
+//! - *Settled*: nobody waits for it. It has left in order, a new process has taken over or
+//!   borrowed its log, or the members have [given that log up](OwnLog::give_up). Members tell each
+//!   other in a [`ProcessList`].
 //! - *Outlived*: it was removed before the stop, and no list has seen it after the stop. The stopped
 //!   process already served without its ends, so the restore does not wait for them. If it had only
 //!   just gone, it is also *expected*: its log may bring further sessions.
@@ -40,6 +40,9 @@
 //! but one are back from a stop in that view, they give the last log up after `SPARE_WAIT_MS`.
 //! With `persistence.without_all_logs = "restore"`, they give up any missing log after `wait_ms`.
 //! An operator can do so at any time. Both can undo the logouts that only that log has.
+//!
+//! Nodes that share a volume may return in a smaller number. So a starting process *borrows* each log
+//! that it needs and that no process uses: it copies the ends and the stops, and settles the writers.
 //!
 //! ## Requests in the meantime
 //!

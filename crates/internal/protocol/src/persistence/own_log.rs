@@ -8,6 +8,7 @@
 //!                          read ─► spread ─► delete          wait, then keep until max_age
 //! ```
 
+mod borrowing;
 mod reporting;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use session::{HybridClock, Time};
 
 use super::processes::processes_of;
 use super::{KnownProcesses, LogHistory, LogReport, ProcessList, Processes, Stop};
-use crate::limits::{LATER_STOP_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX};
+use crate::limits::{LATER_STOP_MS, LONG_ABSENCE_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX};
 use crate::membership::{MemberName, View};
 
 /// What a log says besides its sessions. Part of the format of logs.
@@ -119,6 +120,7 @@ enum RestoreStage {
 pub struct OwnLog {
     summary: LogSummary,
     policy: RestorePolicy,
+    name: MemberName,
     start: u64,
     /// The latest view, whether it lists this process or not.
     view: Option<View>,
@@ -140,6 +142,8 @@ pub struct OwnLog {
     /// True once this process has kept the sessions of its log, or those of a stop have spread.
     has_restored: bool,
     resumes_alone: bool,
+    /// How many members have room for the sessions that this process has borrowed, and all others.
+    members_needed: usize,
     report: LogReport,
 }
 
@@ -158,6 +162,7 @@ impl OwnLog {
         let mut own = Self {
             summary: found.summary,
             policy,
+            name: name.clone(),
             start,
             view: None,
             members: Processes::new(),
@@ -170,6 +175,7 @@ impl OwnLog {
             served: found.served,
             has_restored: false,
             resumes_alone: false,
+            members_needed: 1,
             report: LogReport::default(),
         };
         let verdict = match own.summary.history.view {
@@ -204,8 +210,9 @@ impl OwnLog {
         }
         let verdict = if stop.sessions > 0 { Verdict::SetAside(stop.id()) } else { Verdict::Keep };
         stops.retain(|earlier| earlier.id() != stop.id());
-        if stops.len() >= STOPS_MAX {
-            stops.sort_by_key(|stop| (!stop.is_superseded, stop.sessions));
+        let is_borrowed = |stop: &Stop| stop.is_borrowed(history, name);
+        if stops.iter().filter(|stop| !is_borrowed(stop)).count() >= STOPS_MAX {
+            stops.sort_by_key(|stop| (is_borrowed(stop), !stop.is_superseded, stop.sessions));
             stops.remove(0);
         }
         stops.push(stop);
@@ -239,11 +246,14 @@ impl OwnLog {
         brings_sessions && (offered > now || HybridClock::is_skewed(self.served, offered))
     }
 
-    /// True if the log that this process found is not too old yet, but will be in `ms` milliseconds.
+    /// True if a clock that is `ms` milliseconds ahead would cost sessions: it makes the log that this
+    /// process found too old, or ages the sessions that are set aside by more than an hour.
     #[must_use]
     pub fn expires_within(&self, ms: i64, now: Time) -> bool {
         let later = Time(now.0.saturating_add_signed(ms));
-        self.is_expired(self.served, later) && !self.is_expired(self.served, now)
+        let ages_sessions = self.summary.set_aside().next().is_some()
+            && later.since(now.max(self.served)) > LONG_ABSENCE_MS;
+        ages_sessions || self.is_expired(self.served, later) && !self.is_expired(self.served, now)
     }
 
     /// True if the node ran alone, keeps its sessions, and has stopped only briefly. During a longer
@@ -363,6 +373,7 @@ impl OwnLog {
         let is_informed = self.is_informed(observed);
         if is_informed {
             self.note_superseded();
+            self.forget_needless(now);
             self.give_up_where_allowed(observed);
             self.step =
                 self.step.or_else(|| self.next_restore(observed).map(RestoreStage::Reading));
@@ -433,6 +444,16 @@ impl OwnLog {
         // A process may have been seen last a little before a stop that it has outlived.
         let kept_ms = self.policy.max_age_ms.saturating_add(2 * SERVED_INTERVAL_MS);
         self.summary.processes.forget_before(now.minus(kept_ms), &self.members);
+    }
+
+    fn forget_needless(&mut self, now: Time) {
+        let Some(view) = &self.view else { return };
+        let mut stops = std::mem::take(&mut self.summary.stops);
+        stops.retain(|stop| {
+            let is_needless = stop.is_obsolete(view, now) || self.is_owner_back(stop);
+            self.is_under_way(stop) || !is_needless
+        });
+        self.summary.stops = stops;
     }
 
     fn is_under_way(&self, stop: &Stop) -> bool {
@@ -508,6 +529,9 @@ impl OwnLog {
     /// The latest stop that can be restored, unless another member is about to restore a later one.
     // Rule later-stops-first (J10).
     fn next_restore(&self, observed: &Observed<'_>) -> Option<u64> {
+        if self.awaits_room(observed.now) {
+            return None;
+        }
         let stops = self.summary.stops.iter().filter(|stop| self.is_restorable(stop, observed.now));
         let stop = stops.max_by_key(|stop| stop.served)?;
         let latest = self.member_reports(observed).filter_map(|report| report.restoring).max();

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use session::Time;
 
-use super::{KnownProcesses, LoggedView, Processes};
-use crate::membership::View;
+use super::{KnownProcesses, LogHistory, LoggedView, Processes};
+use crate::limits::LONG_ABSENCE_MS;
+use crate::membership::{MemberName, View};
 
 /// What a log said when a new process took it over. Part of the format of logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +59,23 @@ impl Stop {
         self.view.writer
     }
 
+    /// The node whose process has stopped.
+    pub(super) fn node(&self) -> Option<&MemberName> {
+        self.view.members.get(&self.id())
+    }
+
+    /// True if the log of the node `name`, which has this history, got the stop from another log.
+    pub(super) fn is_borrowed(&self, history: &LogHistory, name: &MemberName) -> bool {
+        // A folder may have been renamed, and a log forgets its early processes.
+        !history.starts.contains(&self.id()) && self.node() != Some(name)
+    }
+
+    /// The same stop in the log of another node, which counts neither as a second disk nor as having
+    /// waited.
+    pub(super) fn into_borrowed(self) -> Self {
+        Self { is_redundant: false, waits_since: None, ..self }
+    }
+
     /// The processes that may have ended some of `self.sessions`, and whose tombstones the present
     /// `members` may lack.
     // Rule all-ends-first (J6).
@@ -67,7 +85,9 @@ impl Stop {
             let later = known.unsettled().filter(|(start, _, seen)| {
                 // A removed process can return, and then run longer than `self.served`.
                 let is_outlived = self.outlived.contains(start) && *seen <= self.served;
-                !is_outlived && !members.contains_key(start)
+                // An old log may name processes that the stopped one had forgotten.
+                let is_long_gone = self.served.since(*seen) > LONG_ABSENCE_MS;
+                !is_outlived && !is_long_gone && !members.contains_key(start)
             });
             missing.extend(later.map(|(start, name, _)| (start, name.clone())));
         }
@@ -102,6 +122,17 @@ impl Stop {
     pub(super) fn is_continued_by(&self, view: &View) -> bool {
         view.members.iter().any(|member| self.view.members.contains_key(&member.start))
             && !view.has_lost_slots_since(self.view.epoch)
+    }
+
+    /// True if the stop was long ago, and the cluster of `view` has kept all slots since. Its sessions
+    /// add nothing then, and a tombstone that was kept only briefly may be gone.
+    // Rule set-aside-at-start (J4).
+    pub(super) fn is_obsolete(&self, view: &View, now: Time) -> bool {
+        // A fixed member has the same generation after each start.
+        let is_same_cluster = view.members.len() > 1
+            && view.generation == self.view.generation
+            && !view.has_lost_slots_since(self.view.epoch);
+        (self.is_superseded || is_same_cluster) && now.since(self.served) > LONG_ABSENCE_MS
     }
 }
 

@@ -533,3 +533,24 @@ fn a_process_whose_folder_was_taken_over_leaves_the_log_alone_and_confirms_no_lo
     assert!(next.stop());
     assert!(start().is_alive(5));
 }
+
+/// Tests rule no-second-cluster (G11).
+#[test]
+fn bound_foreign_log_wait_ms() {
+    let dir = with_log(GOLDEN);
+    for (max_age_ms, wait_ms) in [(720 * HOUR_MS, FOREIGN_LOG_WAIT_MS), (60_000, 60_000)] {
+        // A time in the future counts as now.
+        let written = std::time::SystemTime::now() + Duration::from_hours(1);
+        fs::File::options().write(true).open(log_path(&dir)).unwrap().set_modified(written).unwrap();
+        let (log, _) = OpenLog::open(LogSettings {
+            folder: Folder::of(dir.path(), "n1".parse().unwrap()).unwrap(),
+            keys: Arc::new(ReadMostly::new(keys(&[2]))),
+            options: Options { shards: SHARDS, ..Options::new(Incarnation(1), "n1".into()) },
+            max_age_ms,
+            restores_without_all: false,
+            is_alone: false,
+            now: NOW,
+        });
+        assert_eq!(log.foreign_log_expires, Some(NOW.plus(wait_ms)));
+    }
+}

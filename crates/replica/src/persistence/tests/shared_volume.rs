@@ -1,4 +1,4 @@
-//! Which folders nodes without names take, after other nodes have left.
+//! Which folders nodes without names take, and which logs they borrow, after other nodes have left.
 
 use std::time::SystemTime;
 
@@ -10,6 +10,8 @@ struct Volume {
     running: BTreeMap<char, (u64, Process)>,
     epoch: u64,
     written: SystemTime,
+    /// The memory of each shard of the next process.
+    bytes_max: usize,
 }
 
 impl Volume {
@@ -17,7 +19,7 @@ impl Volume {
     fn new(members: &str, holders: &str) -> Self {
         let dir = TempDir::new().unwrap();
         let mut volume =
-            Self { dir, running: BTreeMap::new(), epoch: 0, written: SystemTime::UNIX_EPOCH };
+            Self { dir, running: BTreeMap::new(), epoch: 0, written: SystemTime::UNIX_EPOCH, bytes_max: 1 << 20 };
         members.chars().for_each(|name| volume.start(name));
         volume.log_view(members);
         for name in holders.chars() {
@@ -34,7 +36,7 @@ impl Volume {
         let (log, shards) = OpenLog::open(LogSettings {
             folder: Folder::of(self.dir.path(), text.parse().unwrap()).unwrap(),
             keys: Arc::new(ReadMostly::new(keys(&[1]))),
-            options: Options { shards: SHARDS, ..Options::new(Incarnation(start), (*text).into()) },
+            options: Options { shards: SHARDS, bytes_max: self.bytes_max, ..Options::new(Incarnation(start), (*text).into()) },
             max_age_ms: HOUR_MS,
             restores_without_all: false,
             is_alone: false,
@@ -82,6 +84,22 @@ impl Volume {
         self.written += Duration::from_secs(1);
         let path = self.dir.path().join(format!("{name}/sessions.log"));
         fs::File::options().write(true).open(path).unwrap().set_modified(self.written).unwrap();
+    }
+
+    /// All nodes crash, and one starts again. It is the only member, and restores what it can.
+    fn crash_and_restore_on(&mut self, name: char) -> Vec<SessionKey> {
+        self.running.clear();
+        self.restore_on(name)
+    }
+
+    fn restore_on(&mut self, name: char) -> Vec<SessionKey> {
+        self.start(name);
+        self.log_view(&name.to_string());
+        self.process(name).restore()
+    }
+
+    fn process(&mut self, name: char) -> &mut Process {
+        &mut self.running.get_mut(&name).unwrap().1
     }
 
     /// All nodes crash. Returns the folders that `count` new nodes take, sorted.
@@ -162,4 +180,82 @@ fn an_emptied_log_that_a_restore_needs_comes_before_those_of_earlier_nodes() {
     last.with_store_of(key(1), |store| store.discard_sessions(key(1).slot(), NOW));
     volume.exit('b', last);
     assert_eq!(volume.crash_and_take(3), "abc");
+}
+
+/// Each node has session 1. Only `b` has session 2, and only `c` the logout of session 1.
+fn with_different_logs() -> Volume {
+    let mut volume = Volume::new("abc", "abc");
+    volume.process('b').write(2, 1, VALUE);
+    volume.flush('b');
+    assert!(volume.process('c').log_out(1));
+    volume
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_node_brings_the_sessions_and_the_logouts_of_the_free_folders() {
+    let mut volume = with_different_logs();
+    let path = volume.dir.path().join("b/sessions.log");
+    let before = fs::read(&path).unwrap();
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+    assert!(volume.process('a').has_ended(1));
+    assert_eq!(fs::read(&path).unwrap(), before);
+    volume.start('b');
+    assert_eq!(volume.process('b').problem(), "");
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn what_a_node_has_borrowed_survives_its_crash() {
+    let mut volume = with_different_logs();
+    volume.running.clear();
+    volume.start('a');
+    for name in ["b", "c"] {
+        fs::remove_dir_all(volume.dir.path().join(name)).unwrap();
+    }
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+    assert!(volume.process('a').has_ended(1));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_node_also_borrows_what_a_free_folder_has_set_aside() {
+    let mut volume = with_different_logs();
+    volume.running.remove(&'b');
+    volume.start('b');
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn the_log_of_a_running_node_or_a_damaged_one_stays_missing() {
+    let mut volume = with_different_logs();
+    volume.running.retain(|name, _| *name == 'c');
+    assert_eq!(volume.restore_on('a'), []);
+
+    let path = volume.dir.path().join("c/sessions.log");
+    fs::File::options().write(true).open(path).unwrap().set_len(100).unwrap();
+    assert_eq!(volume.crash_and_restore_on('a'), []);
+    let missing = volume.process('a').log.control.report().missing;
+    assert_eq!(Vec::from_iter(missing.into_values()), ["c".into()]);
+}
+
+#[test]
+fn equal_copies_take_no_further_room() {
+    let mut volume = Volume::new("abc", "abc");
+    volume.running.clear();
+    volume.start('a');
+    let files = fs::read_dir(volume.dir.path().join("a")).unwrap().flatten();
+    let set_aside = files.filter(|file| file.file_name().to_string_lossy().contains("aside"));
+    assert_eq!(set_aside.count(), 1);
+    assert_eq!(volume.crash_and_restore_on('a'), [key(1)]);
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_node_without_room_for_the_borrowed_sessions_waits_for_other_nodes() {
+    let mut volume = with_different_logs();
+    volume.bytes_max = 1;
+    assert_eq!(volume.crash_and_restore_on('a'), []);
+    assert!(volume.process('a').log.control.report().holds_requests());
 }

@@ -269,3 +269,134 @@ fn bound_stops_max() {
     let kept: BTreeSet<u64> = log.summary.stops.iter().map(|stop| stop.sessions).collect();
     assert_eq!((kept.len(), kept), (STOPS_MAX, [6, 7, 8, 9].into()));
 }
+
+const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
+
+/// Like [`restart`], with the default `persistence.max_age`.
+fn restart_at(log: &OwnLog, served: Time, now: Time) -> OwnLog {
+    let policy = RestorePolicy { max_age_ms: session::ABSOLUTE_TIMEOUT_MS_MAX, ..policy() };
+    let start = log.start + 100;
+    OwnLog::new(FoundLog { served, ..found(log) }, &name(start), start, policy, now).0
+}
+
+/// The log of a process that has stopped at `NOW`, in another generation than that of [`meet`].
+fn of_earlier_cluster(start: u64, members: &[u64]) -> OwnLog {
+    let mut log = running(start, &[]);
+    log.handle_view(&View { generation: 0, ..agreed(10, &[members]) }, NOW);
+    log
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn nodes_that_stopped_together_restore_after_weeks() {
+    let now = NOW.plus(3 * WEEK_MS);
+    let [mut first, mut second] =
+        [1, 2].map(|start| restart_at(&of_earlier_cluster(start, &[1, 2]), NOW, now));
+    meet(&mut [&mut first, &mut second], &observed(now));
+    assert_eq!([first.sessions_to_read(), second.sessions_to_read()], [Some(1), Some(2)]);
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn bound_long_absence_ms() {
+    for (ms, keeps) in [(LONG_ABSENCE_MS, true), (LONG_ABSENCE_MS + 1, false)] {
+        // A rollout has replaced all other processes of the last view.
+        let mut returned = restart_at(&running(1, &[&[1, 2]]), NOW, NOW.plus(ms));
+        meet(&mut [&mut returned, &mut running(3, &[])], &observed(NOW.plus(ms)));
+        assert_eq!(returned.summary.set_aside().eq([1]), keeps, "after {ms} ms");
+    }
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn a_lost_machine_costs_tombstones_for_weeks_only_if_it_may_have_the_last_copies() {
+    let now = NOW.plus(WEEK_MS);
+    let mut log = running(1, &[&[1, 2], &[1]]);
+    log.policy.max_age_ms = 2 * WEEK_MS;
+    log.review(&observed(now));
+    assert_eq!(log.report.unrestored, Unrestored::Nothing);
+    let losses = [(session::Slot::new(0).unwrap(), 11)].into();
+    log.handle_view(&View { losses, ..agreed(11, &[&[1]]) }, now);
+    log.review(&observed(now));
+    assert_eq!(log.report.unrestored, Unrestored::Possible);
+}
+
+/// Tests rule all-ends-first (J6).
+#[test]
+fn an_old_log_that_names_forgotten_processes_does_not_stop_the_restore_of_a_new_one() {
+    let now = NOW.plus(WEEK_MS);
+    let mut old = restart_at(&of_earlier_cluster(8, &[8, 9]), NOW, now);
+    let [mut first, mut second] =
+        [1, 2].map(|start| restart_at(&of_earlier_cluster(start, &[1, 2]), now, now));
+    meet(&mut [&mut first, &mut second, &mut old], &observed(now));
+    assert_eq!([first.sessions_to_read(), old.sessions_to_read()], [Some(1), None]);
+}
+
+/// Tests rule start-at-cluster-time (H5).
+#[test]
+fn a_clock_that_is_hours_ahead_would_cost_sessions_however_long_logs_are_kept() {
+    let log = running(1, &[&[1, 2]]);
+    let two_hours = 2 * HOUR_MS.cast_signed();
+    assert!(restart_at(&log, NOW, NOW).expires_within(two_hours, NOW));
+    let behind = NOW.minus(2 * HOUR_MS);
+    assert!(!restart_at(&log, NOW, behind).expires_within(two_hours, behind));
+}
+
+/// The successor of process 1, which has borrowed the log of process 3.
+fn borrower() -> OwnLog {
+    let mut log = restart(&running(1, &[&[1, 2, 3]]));
+    assert_eq!(log.needed_logs(), [name(2), name(3)].into());
+    log.borrow_log(found(&running(3, &[&[1, 2, 3]])), &name(3), NOW);
+    log
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_borrowed_log_counts_for_all_members_and_its_sessions_wait_like_their_own() {
+    let mut first = borrower();
+    meet(&mut [&mut first], &observed(NOW));
+    assert_eq!((first.sessions_to_read(), missing(&first)), (None, vec![2]));
+    let mut second = restart(&running(2, &[&[1, 2, 3]]));
+    meet(&mut [&mut first, &mut second], &observed(NOW));
+    assert!(first.sessions_to_read().is_some() && first.summary.set_aside().eq([1, 3]));
+    assert_eq!(second.sessions_to_read(), Some(2));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_borrowed_log_brings_the_processes_that_it_has_met() {
+    let mut log = restart(&running(1, &[&[1, 2]]));
+    log.borrow_log(found(&running(2, &[&[1, 2], &[2, 3]])), &name(2), NOW);
+    assert_eq!(log.needed_logs(), [name(3)].into());
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn too_few_members_for_the_sessions_wait_for_the_owners_of_borrowed_logs() {
+    let mut log = borrower();
+    log.borrow_log(found(&running(2, &[&[1, 2, 3]])), &name(2), NOW);
+    log.need_members(2);
+    for ms in [0, WAIT_MS - 1] {
+        meet(&mut [&mut log], &observed(NOW.plus(ms)));
+        assert!(log.sessions_to_read().is_none() && log.report.holds_requests());
+    }
+
+    let mut joined = log.clone();
+    // The same name, and so the same folder.
+    meet(&mut [&mut joined, &mut running(3, &[])], &observed(NOW.plus(WAIT_MS - 1)));
+    assert!(joined.sessions_to_read().is_some() && joined.summary.set_aside().eq([1, 2]));
+
+    meet(&mut [&mut log], &observed(NOW.plus(WAIT_MS)));
+    assert!(log.sessions_to_read().is_some());
+}
+
+#[test]
+fn a_restart_discards_no_borrowed_stop() {
+    let all = [1, 2, 3, 4, 5, 6];
+    let mut log = restart(&running(1, &[&all]));
+    for start in 2..=6 {
+        log.borrow_log(found(&running(start, &[&all])), &name(start), NOW);
+    }
+    log.handle_view(&agreed(50, &[&[101]]), NOW);
+    assert_eq!(restart(&log).summary.set_aside().count(), 7);
+}
