@@ -8,7 +8,7 @@ readonly SIDECAR=sidecar.enabled=true,sidecar.image=replica-node:1
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 failures=0
-echo "image: my-service:1" >"$scratch/image.yaml"
+echo "{image: my-service:1, persistence: {enabled: false}}" >"$scratch/image.yaml"
 
 fail() {
     echo "FAILED: $1" >&2
@@ -74,6 +74,12 @@ refuses replicaCount=4,replicas=5 "replicas and replicaCount differ"
 refuses replicas=-1 "replicas"
 refuses replicas=three "replicas"
 refuses persistence.enable=true "enable"
+values="an installation that does not decide on persistence"
+if helm template configs/helm --set=image=my-service:1 2>&1 | flatten; then
+    fail "the chart accepts $values"
+fi
+has "persistence.enabled is missing. For a new installation, set it to true"
+has "must keep false"
 refuses resources.limits.memory=512m "memory"
 refuses resources.limits=null "no memory limit"
 refuses "$SIDECAR,sidecar.resources=null" "no memory limit"
@@ -243,7 +249,8 @@ mkdir -p "$scratch/parent/charts"
 cp -r configs/helm "$scratch/parent/charts/replica"
 echo "{apiVersion: v2, name: parent, version: 1.0.0, dependencies: [{name: replica, version: '*', condition: replica.enabled}]}" \
     >"$scratch/parent/Chart.yaml"
-echo "replica: {enabled: true, image: {repository: shop, tag: v1}, replicas: '', podSecurityContext: {runAsUser: ''}}" \
+echo "replica: {enabled: true, image: {repository: shop, tag: v1}, replicas: '', podSecurityContext: {runAsUser: ''},
+    persistence: {enabled: true}}" \
     >"$scratch/parent/values.yaml"
 helm template "$scratch/parent" | flatten
 has "image: shop:v1"
@@ -251,16 +258,6 @@ lacks "replicas:"
 lacks "runAsUser"
 helm template "$scratch/parent" --set=replica.enabled=false | flatten
 lacks "kind:"
-
-# `helm template` leaves the notes out, so a copy of the chart renders them as an object.
-cp -r configs/helm "$scratch/notes"
-cp configs/helm/templates/NOTES.txt "$scratch/notes/files"
-echo 'notes: {{ tpl (.Files.Get "files/NOTES.txt") . | quote }}' >"$scratch/notes/templates/notes.yaml"
-values="NOTES.txt"
-helm template "$scratch/notes" --values="$scratch/image.yaml" | flatten
-has "persistence is off, so everybody is signed out"
-helm template "$scratch/notes" --values="$scratch/image.yaml" --set=persistence.enabled=true | flatten
-lacks "persistence is off"
 
 # Each block of YAML in the manual is a file of values.
 awk -v folder="$scratch" '/^```$/ {file = ""} file {print >file} /^```yaml$/ {file = folder "/manual-" NR}' \

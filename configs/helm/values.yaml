@@ -79,7 +79,8 @@ sidecar:
 # A volume for each pod, so that sessions survive a stop of all pods. An upgrade can change none of
 # these values. The volumes stay after an uninstall.
 persistence:
-  enabled: false
+  # Required; we advise true. An installation that was made without it keeps false.
+  #enabled: true
   # More than three times the memory for sessions.
   size: 2Gi
   # Default: that of the cluster.

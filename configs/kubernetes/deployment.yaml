@@ -1,5 +1,5 @@
-# Nodes without a disk: a crash of all pods signs everybody out, unlike with statefulset.yaml. It
-# needs service.yaml.
+# Nodes without a disk: a crash of all pods signs everybody out. For a new site, take statefulset.yaml.
+# It needs service.yaml.
 #
 # scripts/chart.sh renders this file from the chart in configs/helm.
 ---

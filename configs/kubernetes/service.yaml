@@ -1,4 +1,4 @@
-# What deployment.yaml, statefulset.yaml and sidecar.yaml need. Apply this file and one of them:
+# What the other manifests in this folder need. Apply this file and one of them:
 #
 #   kubectl create secret generic my-service --from-literal=secret="$(openssl rand -hex 32)"
 #   kubectl apply -f service.yaml -f statefulset.yaml

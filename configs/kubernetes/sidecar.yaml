@@ -1,6 +1,5 @@
-# An application in any language, with a node beside it that speaks the Redis protocol. It needs
-# service.yaml, and Kubernetes 1.30 or later. The nodes have no disk: sessions survive a crash of
-# all applications, but a stop of all pods signs everybody out.
+# Sidecars without a disk: a stop of all pods signs everybody out. For a new site, take
+# sidecar-statefulset.yaml. It needs service.yaml, and Kubernetes 1.30 or later.
 #
 # scripts/chart.sh renders this file from the chart in configs/helm.
 ---

@@ -25,6 +25,9 @@
 {{- if and $values.sidecar.image (not $values.sidecar.enabled) }}
   {{- fail "sidecar.image is set, but the sidecar is off. Set sidecar.enabled=true, or remove the image." }}
 {{- end }}
+{{- if not (kindIs "bool" $values.persistence.enabled) }}
+  {{- fail "persistence.enabled is missing. For a new installation, set it to true: otherwise a stop of all pods signs everybody out, and no upgrade can turn it on. An existing installation that never set it must keep false." }}
+{{- end }}
 {{- if hasKey (default dict $values.podLabels) "app" }}
   {{- fail "podLabels.app would hide the pods from their Services. Remove it." }}
 {{- end }}

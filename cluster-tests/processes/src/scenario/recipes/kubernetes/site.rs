@@ -71,7 +71,8 @@ impl<'s> Site<'s> {
     pub(super) fn deploy_with(&self, values: &str, options: &[&str]) -> Result<()> {
         let chart = recipe("helm").display().to_string();
         let mode = self.run.settings.mode.name();
-        let values = format!("--set={values},config.replication.mode={mode}");
+        // Of two values, Helm takes the later one.
+        let values = format!("--set=persistence.enabled=false,{values},config.replication.mode={mode}");
         self.helm(&[&["upgrade", "--install", RELEASE, &chart, &values], options].concat())?;
         Ok(())
     }
