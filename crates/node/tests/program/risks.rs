@@ -67,6 +67,24 @@ fn the_last_copy_is_reported_and_drained_only_with_consent() {
 }
 
 #[test]
+fn visitors_of_a_separate_cluster_with_the_same_secret_are_a_risk() {
+    let secret = new_secret();
+    let addresses = free_udp_ports(2).unwrap();
+    let [(_old, old_http), (new, new_http)] =
+        [0, 1].map(|index| start(&mut node(&secret, &[addresses[index]], addresses[index])));
+    assert_eq!(page(new_http, "/health"), "ok\n");
+    // Only a write from well after the founding shows another cluster.
+    wait_until("a visitor gets 503", || {
+        let mut ada = Client::logged_in(old_http, "ada").unwrap();
+        ada.get(new_http, "/count").unwrap().status == 503
+    })
+    .unwrap();
+    let health = page(new_http, "/health");
+    assert!(health.starts_with("ok, but some requests get 503: nodes outside"), "{health}");
+    new.wait_for_error("have just written their sessions").unwrap();
+}
+
+#[test]
 fn members_remove_ends_the_report_of_a_dead_node_on_every_member() {
     let secret = new_secret();
     let seeds = free_udp_ports(3).unwrap();

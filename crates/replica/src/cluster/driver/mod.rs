@@ -92,7 +92,7 @@ pub(crate) struct Driver {
     /// [`ClusterState`].
     standing: watch::Sender<Standing>,
     /// Why a request was last answered "unavailable", and when.
-    last_unavailable: Mutex<Option<(UnavailableReason, tokio::time::Instant)>>,
+    last_unavailable: Mutex<Option<unavailable::FailedRequest>>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.

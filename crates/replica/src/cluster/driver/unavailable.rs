@@ -16,6 +16,15 @@ use crate::config::shared;
 /// `/health` names the cause of a 503 for this time at most: longer than the interval of a probe.
 const REASON_SHOWN: Duration = Duration::from_secs(15);
 
+/// A request that got 503 on a ready node.
+#[derive(Clone, Copy)]
+pub(super) struct FailedRequest {
+    reason: UnavailableReason,
+    at: Instant,
+    /// The epoch of the view, if only the request's token shows the cause. A merge changes it.
+    epoch: Option<u64>,
+}
+
 impl Driver {
     /// Why this node as a whole cannot serve every session; `None` if it is ready.
     pub(crate) fn unavailable_reason(&self) -> Option<UnavailableReason> {
@@ -36,17 +45,35 @@ impl Driver {
     /// whole node comes first, as in `/health`.
     pub(super) fn note_unavailable(&self, of_shard: UnavailableReason) -> UnavailableReason {
         let reason = self.unavailable_reason().unwrap_or_else(|| {
-            *self.last_unavailable.lock() = Some((of_shard, Instant::now()));
+            self.note_failed_request(of_shard);
             of_shard
         });
         tracing::debug!("a session is unavailable: {reason}");
         reason
     }
 
+    fn note_failed_request(&self, reason: UnavailableReason) {
+        let is_shown_by_token =
+            reason == UnavailableReason::OtherCluster && self.shard_unavailable_reason().is_none();
+        if is_shown_by_token && self.recent_unavailable().is_none() {
+            tracing::warn!(
+                "some requests get 503: nodes outside of this cluster have just written their \
+                 sessions, with the same secret. If those nodes should be members, correct \
+                 cluster.seeds or open the UDP port"
+            );
+        }
+        let epoch = is_shown_by_token.then(|| self.peers.cluster().view.epoch);
+        *self.last_unavailable.lock() = Some(FailedRequest { reason, at: Instant::now(), epoch });
+    }
+
     /// Why a recent request has failed on this ready node, if the next one may fail too.
     pub(crate) fn recent_unavailable(&self) -> Option<UnavailableReason> {
-        let (reason, at) = (*self.last_unavailable.lock())?;
-        (at.elapsed() < REASON_SHOWN && self.shard_unavailable_reason().is_some()).then_some(reason)
+        let FailedRequest { reason, at, epoch } = (*self.last_unavailable.lock())?;
+        let may_last = match epoch {
+            Some(epoch) => epoch == self.peers.cluster().view.epoch,
+            None => self.shard_unavailable_reason().is_some(),
+        };
+        (at.elapsed() < REASON_SHOWN && may_last).then_some(reason)
     }
 
     /// Who else may have sessions. All shards know the same of that.
