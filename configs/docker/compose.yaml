@@ -10,9 +10,6 @@ services:
       args:
         BUILD_IMAGE: "${BUILD_IMAGE:-rust:1-bookworm}"
         RUN_IMAGE: "${RUN_IMAGE:-debian:bookworm-slim}"
-    # Change the number here, and not with --scale: after a stop, the sessions may not return until as
-    # many containers run as before. So after you lower it, and before the next deploy, run
-    # docker compose up -d --no-recreate
     deploy:
       # Without this, podman-compose starts one container.
       mode: replicated

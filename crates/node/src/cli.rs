@@ -279,7 +279,7 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_name = "ADDR", value_parser = local_address, conflicts_with = "config")]
     pub(crate) http: Option<SocketAddr>,
     /// Configuration file of the node, instead of its address. Default: node.toml if it exists,
-    /// else only the variables
+    /// else the variables, else the local ports 7001 and 8080
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }

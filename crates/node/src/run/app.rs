@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use replica::Config;
-use replica::config::{ConfigError, Program};
+use replica::config::{ConfigError, Program, app_for_operator};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _, Unexpected};
 use tokio::net::TcpListener;
@@ -44,14 +44,19 @@ impl App {
     pub(super) fn read(config: &Config) -> Result<Self, ConfigError> {
         let Keys { http, contract, example } = config.app()?;
         let is_sidecar = config.resp().listen.is_some();
-        let port = if is_sidecar { SIDECAR_HTTP_PORT } else { HTTP_PORT };
-        let default = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         Ok(Self {
-            http: http.unwrap_or(default),
+            http: http.unwrap_or_else(|| default_http(is_sidecar)),
             contract,
             example: example.unwrap_or(true),
             may_move: is_sidecar && http.is_none(),
         })
+    }
+
+    /// Where a running node serves `/health`. `None` if the node may have a file that is not known.
+    pub(super) fn find_http(source: Source<'_>) -> Result<Option<SocketAddr>, ConfigError> {
+        let (Keys { http, .. }, is_sidecar) = app_for_operator(source.file)?;
+        let has_default = is_sidecar || source.file.is_some();
+        Ok(http.or_else(|| has_default.then(|| default_http(is_sidecar))))
     }
 
     pub(super) async fn listen(&self) -> std::io::Result<TcpListener> {
@@ -90,6 +95,10 @@ impl App {
         let is_sidecar = config.resp().listen.is_some();
         self.example && (self.contract || (self.http.ip().is_loopback() && !is_sidecar))
     }
+}
+
+pub(super) fn default_http(is_sidecar: bool) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, if is_sidecar { SIDECAR_HTTP_PORT } else { HTTP_PORT }).into()
 }
 
 fn address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {

@@ -3,6 +3,7 @@
 
 mod app;
 mod check;
+mod health;
 mod log;
 mod move_keys;
 mod open_files;
@@ -12,25 +13,21 @@ mod stop;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::time::Duration;
 
-use axum::http::StatusCode;
 use replica::config::RespAddress;
 use replica::{Config, Replica, shutdown_signal_with};
 use tokio::runtime::Builder;
 
-use crate::cli::{HealthArgs, RunArgs};
-use crate::{Result, client, error_lines, print_line, runtime};
+use crate::cli::RunArgs;
+use crate::{Result, error_lines, print_line, runtime};
 use app::App;
 pub(crate) use app::HTTP_PORT;
 pub(crate) use check::check;
+pub(crate) use health::health;
 pub(crate) use move_keys::{MoveBackArgs, MoveInArgs, move_back, move_in};
 use resp::RespPort;
 use source::Loaded;
 pub(crate) use source::Source;
-
-/// Timeout of `health`. Container runtimes wait longer by default.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `run`
 pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
@@ -111,19 +108,4 @@ async fn print_when_ready(replica: Replica, http: SocketAddr, resp: Option<RespA
         log::flush();
         print_line(&line);
     });
-}
-
-/// `health`
-pub(crate) fn health(args: &HealthArgs) -> Result<ExitCode> {
-    let http = match args.http {
-        Some(http) => http,
-        None => App::read(&Source::of(args.config.as_deref()).load()?.config)?.http,
-    };
-    let http = client::reachable(http);
-    let asked = client::get(http, "/health", HEALTH_TIMEOUT);
-    let answer = runtime(Builder::new_current_thread())?.block_on(asked);
-    let answer = answer.map_err(|error| format!("{http} {error}"))?;
-    print_line(String::from_utf8_lossy(answer.body()).trim_end());
-    let is_healthy = answer.status() == StatusCode::OK;
-    Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -26,6 +26,14 @@ fn assert_error_at(cluster: &Cluster, key: &str, value: &str, parts: &[&str]) {
     assert!(printed.starts_with(&beginning), "{beginning} in {printed}");
 }
 
+#[test]
+fn a_missing_file_is_named_with_the_working_directory() {
+    let folder = tempfile::tempdir().unwrap();
+    let error = refused(program(["check", "--config", "library.toml"]).current_dir(folder.path()));
+    let path = folder.path().canonicalize().unwrap().join("library.toml");
+    assert!(error.contains(&format!("{} cannot be read", path.display())), "{error}");
+}
+
 /// The files named in the configuration of a node.
 const FILES: [(&str, &str); 4] = [
     ("tls.ca", "ca.pem"),

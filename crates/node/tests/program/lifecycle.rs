@@ -54,6 +54,9 @@ fn a_node_is_ready_healthy_and_ends_with_status_0() {
     assert!(text.contains(&format!("listen = \"{quic}\"")), "{quic} in {text}");
     let http = ready_field(&line, "http").unwrap();
     assert_eq!(run_ok(["health", "--http", http]), "ok\n");
+    // The command needs neither the seeds nor the secret.
+    let with_variable = process::run(program(["health"]).env("REPLICA__APP__HTTP", http));
+    assert_eq!(with_variable.unwrap(), "ok\n");
     node.signal(Signal::TERM).unwrap();
     assert_eq!(exit_code(&mut node), Some(0));
     let down = process::output(&mut program(["health", "--http", http])).unwrap();

@@ -99,6 +99,11 @@ impl<'a> Checker<'a> {
             );
             return None;
         }
+        if secret::contains_password(&text) {
+            let expected = "without a password; the URL of a Redis belongs in resp.move_from";
+            self.refuse(key, Fault::must_be(expected));
+            return None;
+        }
         self.accept(key, parse(&text))
     }
 

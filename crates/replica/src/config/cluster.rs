@@ -79,20 +79,20 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
 }
 
 pub(super) fn name(checker: &mut Checker<'_>) -> Option<ClusterName> {
-    if checker.is_set(NAME) || !secret::is_set(checker) {
-        if checker.has_files() {
-            let example = "name = \"…\" to [cluster] for certificate files, or set \
-                           REPLICA__CLUSTER__SECRET to the secret of the other nodes (for a new \
-                           cluster, the output of `replica-node secret`)";
-            checker.require(NAME, example);
-        } else if !checker.is_set(NAME) {
+    if !checker.is_set(NAME) {
+        if secret::is_set(checker) {
+            return NAME_DEFAULT.parse().ok();
+        }
+        if checker.is_set("tls") {
+            checker.require(NAME, "name = \"…\" to [cluster]: the cluster of the certificate files");
+        } else {
             let example = "REPLICA__CLUSTER__SECRET with the secret of the other nodes (for a new \
-                           cluster, the output of `replica-node secret`), or use a configuration file";
+                           cluster, the output of `replica-node secret`), or cluster.name for \
+                           certificate files";
             checker.require(secret::SECRET, example);
         }
-        return checker.parse(NAME, str::parse);
     }
-    NAME_DEFAULT.parse().ok()
+    checker.parse(NAME, str::parse)
 }
 
 fn seeds(checker: &mut Checker<'_>, texts: &[String]) -> Vec<Address> {

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use protocol::Copies;
+use serde::de::DeserializeOwned;
 use session::TokenKeys;
 use transport::issue::IssueError;
 use transport::{ClusterName, Identity, IdentityError, NodeName, OperatorIdentity, TlsFile};
@@ -15,7 +16,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::{Layers, Text};
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, NodeSection, host, node};
+use super::{Config, NodeSection, host, keys, node, resp, strict};
 
 const TLS_CERT: &str = "tls.cert";
 
@@ -161,6 +162,19 @@ pub fn node_for_operator(file: Option<&Path>) -> Result<NodeSection, ConfigError
     let node = node::read(&mut checker);
     ConfigError::check(checker.into_problems())?;
     Ok(node)
+}
+
+/// Reads only `[app]`, for the same reason, and whether `resp.listen` is set.
+///
+/// # Errors
+/// The file cannot be read, or that section is invalid.
+pub fn app_for_operator<T: DeserializeOwned + Default>(
+    file: Option<&Path>,
+) -> Result<(T, bool), ConfigError> {
+    let layers = read_layers(file)?;
+    let app = layers.find(keys::APP).map(|app| strict::read(&layers, keys::APP, app));
+    let app = app.transpose().map_err(|problem| ConfigError::from(*problem))?;
+    Ok((app.unwrap_or_default(), layers.find(resp::LISTEN).is_some()))
 }
 
 fn read_layers(file: Option<&Path>) -> Result<Layers, ConfigError> {

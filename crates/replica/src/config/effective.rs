@@ -50,7 +50,7 @@ impl Config {
         let mut source = "default".to_owned();
         if let Some(written) = self.layers.find(key) {
             source = self.layers.source_of(key, written).to_string();
-            if self.layers.shown(key).is_none() || value.split('"').any(secret::contains_secret) {
+            if self.layers.shown(key).is_none() || value.split('"').any(secret::must_be_hidden) {
                 "(hidden)".clone_into(&mut value);
             }
         }

@@ -63,7 +63,7 @@ pub use ::session::{SessionLimits, TokenKeys};
 #[doc(hidden)]
 pub use credentials::operator_from_env;
 #[doc(hidden)]
-pub use credentials::{node_for_operator, operator_from};
+pub use credentials::{app_for_operator, node_for_operator, operator_from};
 #[doc(hidden)]
 pub use effective::EffectiveSetting;
 pub use memory::Memory;

@@ -64,8 +64,21 @@ pub(super) fn is_set(checker: &Checker<'_>) -> bool {
 }
 
 /// True if a message must not show this text, whichever key it was given for.
+pub(super) fn must_be_hidden(text: &str) -> bool {
+    contains_secret(text) || contains_password(text)
+}
+
 pub(super) fn contains_secret(text: &str) -> bool {
     token_keys::entries(text).flat_map(|(_, line)| split(line)).any(|word| parse(word).is_some())
+}
+
+/// True if the text looks like the address of a Redis with its password, in the form of any client.
+pub(super) fn contains_password(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    // The path of a socket may have an @.
+    let has_user = !text.starts_with("unix:")
+        && text.split_once(':').is_some_and(|(_, rest)| rest.contains('@'));
+    has_user || ["password=", "pass=", "auth=", "auth["].iter().any(|name| text.contains(name))
 }
 
 /// Returns `None` if the node uses certificate files, or after a problem.

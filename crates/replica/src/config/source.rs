@@ -52,7 +52,11 @@ impl Text {
         let folder = path.parent().map(Path::to_owned).unwrap_or_default();
         match read_bounded(path, FILE_BYTES_MAX) {
             Ok(toml) => Ok(Self { label, folder, toml }),
-            Err(fault) => Err(file_problem(label, fault).into()),
+            Err(fault) => {
+                // The working directory of a service is seldom the one that its operator expects.
+                let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+                Err(file_problem(path.display().to_string(), fault).into())
+            }
         }
     }
 
@@ -238,7 +242,7 @@ impl Layers {
     pub(super) fn shown(&self, key: &str) -> Option<String> {
         let is_secret = |value: &&Value| {
             secret::HIDDEN.contains(&key)
-                || matches!(&value.kind, ValueKind::String(text) if secret::contains_secret(text))
+                || matches!(&value.kind, ValueKind::String(text) if secret::must_be_hidden(text))
         };
         self.find(key).filter(|value| !is_secret(value)).map(shown)
     }

@@ -309,12 +309,40 @@ fn all_errors_are_reported_at_once_in_a_stable_order() {
 fn missing_keys_are_shown_with_an_example() {
     assert_eq!(
         read("").unwrap_err().to_string(),
-        "configuration: cluster.name is missing; add name = \"…\" to [cluster] for certificate \
-         files, or set REPLICA__CLUSTER__SECRET to the secret of the other nodes (for a new \
-         cluster, the output of `replica-node secret`)\n\
+        "configuration: cluster.secret is missing; add REPLICA__CLUSTER__SECRET with the secret of \
+         the other nodes (for a new cluster, the output of `replica-node secret`), or cluster.name \
+         for certificate files\n\
          configuration: cluster.seeds is missing; add seeds = [\"host:7001\", …] to \
          [cluster]; with seeds = [] this node founds a cluster alone"
     );
+    let with_files = read("tls.cert = 'n1.pem'").unwrap_err();
+    assert_eq!(with_files.problems()[0].key(), "cluster.name");
+}
+
+#[test]
+fn the_password_of_a_redis_is_shown_under_no_key() {
+    for url in [
+        "redis://:hunter2@redis:6379/0",
+        "rediss://default:hunter2/x@redis",
+        "default:hunter2@redis:6379",
+        "tcp://redis:6379?auth=hunter2",
+        "redis:6379,Password=hunter2",
+        "unix:///run/redis.sock?password=hunter2",
+    ] {
+        for key in Config::keys() {
+            let variables = [
+                ("REPLICA__CLUSTER__NAME".to_owned(), "shop"),
+                ("REPLICA__CLUSTER__SEEDS".to_owned(), "n1"),
+                (format!("REPLICA__{}", key.replace('.', "__").to_uppercase()), url),
+            ];
+            let shown = match Config::load_with::<&str, _, _>(&[], variables) {
+                Ok(config) => format!("{:?} {:?}", config.effective_settings(), config.warnings()),
+                Err(error) => error.to_string(),
+            };
+            assert!(!shown.contains("hunter2"), "{key}: {shown}");
+        }
+    }
+    with_cluster("resp.listen = 'unix:/run/replica@1/resp.sock'").unwrap();
 }
 
 #[test]
