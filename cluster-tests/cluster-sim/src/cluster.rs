@@ -219,6 +219,11 @@ impl Cluster {
         *self.site.lock()
     }
 
+    /// A node that finds no other then founds a cluster in the end, whatever its seeds say.
+    pub(crate) fn allow_lone_founders(&self) {
+        self.set("cluster.expect", 1);
+    }
+
     pub(crate) fn keep_logs(&self) {
         self.set("persistence.dir", ".");
     }

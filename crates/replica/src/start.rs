@@ -260,6 +260,7 @@ fn local_node(
         zone: node.zone.as_deref().unwrap_or_default().into(),
         start: driver.peers.hello().incarnation.0,
         foreign_log_expires,
+        ran_alone: driver.log.as_ref().is_some_and(|log| log.ran_alone()),
         resumes_alone: driver.log.as_ref().is_some_and(|log| log.resumes_alone()),
     }
 }

@@ -1,9 +1,9 @@
 //! The scenario in which nobody makes a mistake: a correct deployment starts, and meets an ordinary
 //! event.
 //!
-//! Nobody types a command. Whenever nodes run, one of them must serve within three minutes. Once the
-//! deployment is whole, its nodes must be one cluster and every alert must end. No logout is undone,
-//! and a session is lost only with all nodes that had it in memory.
+//! Nobody types a command. Whenever nodes run, one of them must serve within three minutes, unless
+//! they wait for the rest of the deployment. Once that is whole, its nodes must be one cluster and every
+//! alert must end. No logout is undone, and a session is lost only with all nodes that had it in memory.
 //!
 //! Any 280 consecutive seeds have each number of nodes with each kind of seeds and each event.
 
@@ -298,9 +298,20 @@ impl Deployment<'_> {
         let began = Instant::now();
         let limit = self.setup.return_within + MARGIN;
         let serves = self.orchestrator.serve(limit, || checks::is_serving(cluster))?;
+        if !serves && self.awaits_further_nodes() {
+            return Ok(());
+        }
         ensure!(serves, "no node serves after {limit:?}: {:?}", cluster.healths());
         info!("a node serves after {:.1?}", began.elapsed());
         self.wait(up_to(PARTIAL_TIME_MAX))
+    }
+
+    /// True if nodes are missing, and the others say that they found no cluster without them.
+    fn awaits_further_nodes(&self) -> bool {
+        let says_so = |(_, health): &(String, String)| health.contains("cluster.expect = 1");
+        !self.setup.has_lone_founders
+            && self.cluster.running().len() < self.size
+            && self.cluster.healths().iter().all(says_so)
     }
 
     /// Starts the nodes that are missing, lets DNS catch up, and waits until all is well.

@@ -90,6 +90,8 @@ pub(super) struct Setup {
     /// Where no node runs, nothing answers. Otherwise the port is closed, unless the machine is dead.
     pub(super) is_vacancy_silent: bool,
     pub(super) return_within: Duration,
+    /// `cluster.expect` is 1.
+    pub(super) has_lone_founders: bool,
 }
 
 impl Setup {
@@ -115,6 +117,8 @@ impl Setup {
             } else {
                 RETURN_WITHIN
             },
+            has_lone_founders: seeds == Seeds::ReadyOnlyDns
+                || seeds != Seeds::Chart && fastrand::u8(..4) == 0,
         }
     }
 
@@ -137,6 +141,9 @@ impl Setup {
             cluster.keep_logs();
         }
         cluster.set("cluster.return_within", format!("{:?}", self.return_within));
+        if self.has_lone_founders {
+            cluster.allow_lone_founders();
+        }
         match self.delay {
             Delay::None => {}
             Delay::SlowLookups => dns::set_query_time(SLOW_LOOKUP),

@@ -95,14 +95,9 @@ impl Setup {
         if !self.has_dns {
             cluster.set_seeds(0..self.nodes);
         }
-        if matches!(
-            misconfiguration,
-            Misconfiguration::During(
-                Outage::Firewall | Outage::NameDeleted | Outage::NameServerDown
-            )
-        ) {
-            // These look like a first start, so only this keeps a node from founding a cluster alone.
-            // The scenarios `dns-outage`, `silent-seeds` and `walled-surge` run without it.
+        if self.nodes == 2 && matches!(misconfiguration, Misconfiguration::During(Outage::Firewall))
+        {
+            // One of two nodes cannot tell a firewall from a dead machine.
             cluster.set("cluster.expect", 2);
         }
         if self.has_logs {

@@ -63,8 +63,7 @@ pub(super) const MISCONFIGURATIONS: &[Misconfiguration] = &[
     Misconfiguration::During(Outage::Firewall),
     Misconfiguration::Scale(1),
     Misconfiguration::Scale(6),
-    // Without `expect`, the last node of this rollout founds a cluster: no old node is left to find it.
-    deploy(&[("cluster.seeds", "['nodse.test']"), ("cluster.expect", "2")]),
+    deploy(&[("cluster.seeds", "['nodse.test']")]),
     deploy(&[("cluster.seeds", "['nodes.test:7002']")]),
     deploy(&[("cluster.name", "'staging'")]),
     deploy(&[("node.listen", "'{ip}:7002'")]),

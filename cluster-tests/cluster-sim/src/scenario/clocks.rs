@@ -140,11 +140,15 @@ pub(super) fn boot_behind(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-/// After a full stop, the founder's clock is ahead by more than `persistence.max_age`, so it drops
-/// its own log. The other nodes keep their sessions and their logouts.
+/// After a full stop, the founder's clock is hours ahead. If that is more than `persistence.max_age`,
+/// it drops its own log. The other nodes keep their sessions and their logouts.
 // Tests rule start-at-cluster-time (H5).
 pub(super) fn boot_ahead(cluster: &Cluster) -> Result<()> {
     cluster.keep_logs();
+    let drops_log = cluster.seed % 8 < 4;
+    if drops_log {
+        cluster.set("persistence.max_age", "1h");
+    }
     // By the founder's clock, the tombstones are over too.
     cluster.set("session.absolute_timeout", "1h");
     cluster.form(3)?;
@@ -163,7 +167,7 @@ pub(super) fn boot_ahead(cluster: &Cluster) -> Result<()> {
     cluster.start(2)?;
     sleep(12 * SECOND);
     users.check_none_is_signed_out(cluster)?;
-    if end == End::PowerLoss {
+    if drops_log && end == End::PowerLoss {
         cluster.await_status(1, "it names the log", |it| it.health.contains("logs of n1 to"))?;
         let restore = async |app: App| app.replica.restore_without_missing_logs().await;
         cluster.call(1, restore)?.map_err(anyhow::Error::msg)?;

@@ -77,6 +77,7 @@ pub(super) fn twins(cluster: &Cluster) -> Result<()> {
 pub(super) fn two_groups(cluster: &Cluster) -> Result<()> {
     let nodes = shuffled(0..5);
     let (smaller, larger) = nodes.split_at(2);
+    cluster.allow_lone_founders();
     cluster.set_seeds(0..5);
     cluster.network.cut(crate::network::both_ways(smaller, larger));
     (0..5).try_for_each(|node| cluster.start(node))?;
@@ -105,6 +106,7 @@ pub(super) fn two_groups(cluster: &Cluster) -> Result<()> {
 /// founded a cluster of its own.
 pub(super) fn silent_seeds(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.return_within", "12s");
+    cluster.allow_lone_founders();
     cluster.set_seeds(0..3);
     cluster.form(3)?;
     let mut users = Users::signed_in(cluster, 20)?;

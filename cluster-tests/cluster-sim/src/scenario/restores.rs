@@ -1,10 +1,11 @@
 //! Full stops at the worst moments, which a storm seldom hits (promise P15).
 
-use std::thread::sleep;
+use std::thread::{scope, sleep};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::choices::{SECOND, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
@@ -106,6 +107,54 @@ pub(super) fn logs_are_too_old(cluster: &Cluster) -> Result<()> {
     sleep(70 * SECOND);
     cluster.form(2)?;
     users.expect_expiry();
+    users.check(cluster)
+}
+
+const THREE_WEEKS: Duration = Duration::from_hours(21 * 24);
+
+fn keep_sessions_for_weeks(cluster: &Cluster) {
+    cluster.set("session.idle_timeout", "30days");
+    cluster.set("session.absolute_timeout", "30days");
+}
+
+// Tests rule set-aside-at-start (J4).
+pub(super) fn long_stop(cluster: &Cluster) -> Result<()> {
+    keep_sessions_for_weeks(cluster);
+    let mut users = logged(cluster, 3)?;
+    users.end_all_confirmed(cluster, 0, 10)?;
+    cluster.end(&[0, 1, 2], End::Sigterm)?;
+    sleep(in_turn(cluster, &[Duration::from_hours(2), THREE_WEEKS]));
+    cluster.form(3)?;
+    users.check(cluster)
+}
+
+/// Users sign out before and after the weeks for which one node is away.
+// Tests rules set-aside-at-start (J4), keep-tombstones (T3).
+pub(super) fn old_log_returns(cluster: &Cluster) -> Result<()> {
+    keep_sessions_for_weeks(cluster);
+    let mut users = logged(cluster, 3)?;
+    cluster.end(&[2], End::PowerLoss)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    users.end_all_confirmed(cluster, 0, 10)?;
+    if in_turn(cluster, &[true, false]) {
+        // A suspension makes the weeks pass without their heartbeats.
+        let machines = [cluster.process(0)?.machine, cluster.process(1)?.machine];
+        scope(|scope| machines.map(|machine| _ = scope.spawn(|| machine.suspend(THREE_WEEKS))));
+    } else {
+        cluster.end(&[0, 1], End::Sigterm)?;
+        sleep(THREE_WEEKS);
+        (0..2).try_for_each(|node| cluster.start(node))?;
+    }
+    cluster.await_health(HEALS_WITHIN)?;
+    for node in 0..2 {
+        cluster.end(&[node], End::Sigterm)?;
+        cluster.start(node)?;
+        cluster.await_health(HEALS_WITHIN)?;
+    }
+    users.end_all_confirmed(cluster, 1, 10)?;
+    cluster.start(2)?;
+    cluster
+        .await_status(2, "its log is done with", |it| it.health == "ok" && it.restore.is_none())?;
     users.check(cluster)
 }
 

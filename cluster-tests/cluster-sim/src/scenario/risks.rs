@@ -151,17 +151,23 @@ pub(super) fn walled_surge(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-/// The name server fails at the first start, and again during a rollout. A node waits for
-/// `cluster.return_within`, and then serves alone and says so.
+/// The name server fails at the first start, and again during a rollout. A node waits for it. With
+/// `cluster.expect = 1`, it serves alone after `cluster.return_within`, and says so.
 // Tests rule no-second-cluster (G11).
 pub(super) fn dns_outage(cluster: &Cluster) -> Result<()> {
+    let (serves_alone, is_long) = in_turn(cluster, &[(false, true), (true, true), (true, false)]);
+    if serves_alone {
+        cluster.allow_lone_founders();
+    }
     let mut users = Users::default();
     for node in 0..2 {
         dns::set_down(true);
         cluster.start(node)?;
         sleep(RETURN_WITHIN - SECOND);
         expect_starting(cluster, node, "cannot resolve")?;
-        if in_turn(cluster, &[true, false]) {
+        if !serves_alone {
+            expect_stall(cluster, node, "cluster.expect = 1")?;
+        } else if is_long {
             cluster.await_status(node, "it serves, and names the cause", |status| {
                 status.state == "degraded" && status.health.contains("cannot resolve")
             })?;

@@ -262,6 +262,9 @@ pub(super) fn the_ready_one_of_two_dies(cluster: &Cluster) -> Result<()> {
 
 /// A machine boots with a firewall. It waits for its seeds, and then founds a cluster.
 fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
+    if count > 2 {
+        cluster.allow_lone_founders();
+    }
     if in_turn(cluster, &[false, true]) {
         cluster.keep_logs();
     }
@@ -279,6 +282,7 @@ fn restart_behind_a_firewall(cluster: &Cluster, count: usize) -> Result<()> {
 }
 
 fn roll_out_a_mistyped_seed(cluster: &Cluster, count: usize) -> Result<()> {
+    cluster.allow_lone_founders();
     let (report, replaced) = stories::mistyped_seed(cluster, count)?;
     ensure!(replaced == 0, "the rollout replaces an old node");
     ensure!(report.withdrawn == [count].into(), "{report}");

@@ -14,6 +14,7 @@ use crate::choices::{SECOND, in_turn};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Listing, RETURN_WITHIN};
 use crate::network::both_ways;
 use crate::users::Users;
+use crate::warnings;
 
 /// Waits until every node is ready, and says that an unknown key does not exist.
 fn await_new_visitor(cluster: &Cluster, limit: Duration) -> Result<()> {
@@ -33,6 +34,7 @@ fn await_new_visitor(cluster: &Cluster, limit: Duration) -> Result<()> {
 
 pub(super) fn ready_only_dns(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.return_within", "2m");
+    cluster.allow_lone_founders();
     cluster.set_listing(Listing::Ready);
     (0..3).try_for_each(|node| cluster.start(node))?;
     await_new_visitor(cluster, 35 * SECOND)?;
@@ -48,7 +50,22 @@ pub(super) fn one_of_two(cluster: &Cluster) -> Result<()> {
     await_new_visitor(cluster, 122 * SECOND)
 }
 
-/// The same with session logs. The other machine returns with sessions that have ended meanwhile.
+/// After a power cut, one of three machines waits for a second one.
+// Tests rule no-second-cluster (G11).
+pub(super) fn one_of_three(cluster: &Cluster) -> Result<()> {
+    cluster.set_seeds(0..3);
+    (1..3).for_each(|node| cluster.network.switch_off(cluster.address(node)));
+    cluster.start(0)?;
+    sleep(RETURN_WITHIN + HEALS_WITHIN);
+    let (health, log) = (cluster.status(0)?.health, warnings::take());
+    for words in ["more seeds are silent", "cluster.expect = 1", "members recover"] {
+        ensure!(health.contains(words) && log.contains(words), "/health: {health}; log: {log}");
+    }
+    cluster.start(1)?;
+    await_new_visitor(cluster, RETURN_WITHIN + HEALS_WITHIN)
+}
+
+/// One of two machines is off, and they have session logs. The other machine returns with sessions that have ended meanwhile.
 // Tests rule no-second-cluster (G11).
 pub(super) fn after_running_alone(cluster: &Cluster) -> Result<()> {
     cluster.set("cluster.return_within", "2m");
@@ -112,6 +129,7 @@ pub(super) fn beside_a_hidden_cluster(cluster: &Cluster) -> Result<()> {
 /// A new node does not reach its seed, and founds a cluster. That seed misses nobody.
 // Tests rule unknown-is-not-absent (V16).
 pub(super) fn unseen_by_a_cluster(cluster: &Cluster) -> Result<()> {
+    cluster.allow_lone_founders();
     cluster.set_seeds(0..1);
     cluster.form(1)?;
     cluster.network.cut(both_ways(&[0], &[1]));

@@ -1,8 +1,8 @@
 //! Whether a node that knows no cluster founds one.
 //!
-//! An empty cluster beside the real one lets a rollout sign everybody out. A node that waits for
-//! ever keeps the site down, which is worse. So only evidence of another cluster, and the settings
-//! of the operator, hold a node back without an end. Silence holds a node back for a time.
+//! An empty cluster beside the real one lets a rollout sign everybody out, and a node that waits for
+//! ever keeps the site down. So a node waits without an end on evidence of another cluster, and while
+//! most of the nodes may run where it cannot see them. Less silence holds it back for a time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -43,6 +43,10 @@ pub(crate) enum Obstacle {
     Evidence(Evidence),
     /// Fewer nodes than `cluster.expect` are in reach.
     TooFewNodes,
+    /// This node is alone, and its seeds do not list it, so they may be wrong.
+    NotAtSeeds,
+    /// More seeds are silent than nodes are in reach.
+    Outnumbered,
     /// The silent seeds may be as many nodes as there are in reach, or a few strangers run at seeds.
     Silence,
     /// Nodes that start together have a moment to find each other.
@@ -162,6 +166,16 @@ impl Founding {
         let expect = known.settings.expect;
         if nodes < expect && (!self.has_timed_out() || 2 * nodes <= expect) {
             return Err(Obstacle::TooFewNodes);
+        }
+
+        // Unless the operator has named the number of nodes, the seeds stand for it.
+        if !known.settings.is_expect_set && !known.local.ran_alone {
+            if nodes == 1 && !known.settings.seeds.is_empty() && !seeds.list_this_node() {
+                return Err(Obstacle::NotAtSeeds);
+            }
+            if seeds.count_silent() > nodes {
+                return Err(Obstacle::Outnumbered);
+            }
         }
 
         // The rest takes only time. A node that has read sessions from its log has the right secret.

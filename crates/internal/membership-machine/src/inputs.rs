@@ -27,6 +27,8 @@ pub struct LocalNode {
     pub start: u64,
     /// If its keys do not open its log: when that log no longer keeps it from founding a cluster.
     pub foreign_log_expires: Option<Time>,
+    /// True if its log shows that it was the only member when it stopped.
+    pub ran_alone: bool,
     /// True if its log shows that it may go on as the only member, as it was before its stop.
     pub resumes_alone: bool,
 }

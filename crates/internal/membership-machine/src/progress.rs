@@ -239,6 +239,14 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
             "waiting for nodes: {answered} of {expect} are up{missing}; start more nodes, or lower \
              cluster.expect"
         ),
+        Some(Obstacle::NotAtSeeds) => format!(
+            "looking for a cluster, and founding none: this node finds neither itself nor another \
+             node at its seeds{missing}. {FOUND_BY_HAND}"
+        ),
+        Some(Obstacle::Outnumbered) => format!(
+            "looking for a cluster, and founding none: more seeds are silent than nodes are \
+             up{missing}. {FOUND_BY_HAND}"
+        ),
         Some(Obstacle::Silence) => format!(
             "looking for a cluster before founding one, for up to cluster.return_within{missing}"
         ),
@@ -247,6 +255,11 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
         }
     })
 }
+
+/// The two ways out for a node that may be cut off from a running cluster.
+const FOUND_BY_HAND: &str = "If a cluster runs, correct cluster.seeds, DNS or the firewall. If none \
+                             runs, found one with `replica-node members recover --yes`, or set \
+                             cluster.expect = 1, which seeds that list only ready nodes need";
 
 /// Returns a message if too few voters answer to change the membership.
 fn stuck_membership(voters: &[MemberName], silent: &[MemberName]) -> Option<String> {

@@ -37,8 +37,9 @@ pub(crate) fn health(args: &HealthArgs) -> Result<ExitCode> {
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn ask(http: SocketAddr) -> Result<Response<Bytes>, String> {
-    client::get(http, "/health", TIMEOUT).await.map_err(|error| format!("{http} {error}"))
+async fn ask(http: SocketAddr) -> Result<Response<Bytes>> {
+    let answer = client::get(http, "/health", TIMEOUT).await;
+    Ok(answer.map_err(|error| format!("{http} {error}"))?)
 }
 
 /// Asks the port of a sidecar, and if that is closed, the port of a service that embeds its node.
@@ -47,15 +48,16 @@ async fn guess(
     sidecar: SocketAddr,
     service: SocketAddr,
     is_embedded: bool,
-) -> Result<Response<Bytes>, String> {
+) -> Result<Response<Bytes>> {
     match client::get(sidecar, "/health", TIMEOUT).await {
         Err(error) if error.is_unsent() => {}
-        answer => return answer.map_err(|error| format!("{sidecar} {error}")),
+        answer => return Ok(answer.map_err(|error| format!("{sidecar} {error}"))?),
     }
     match ask(service).await {
         Ok(answer) if is_embedded || is_from_node(&answer) => Ok(answer),
         Ok(_) | Err(_) => {
-            Err(format!("no node answers at {sidecar} or {service}; pass --http or --config"))
+            Err(format!("no node answers at {sidecar} or {service}; pass --http or --config")
+                .into())
         }
     }
 }
@@ -93,7 +95,8 @@ mod tests {
 
         assert_eq!(guess(node, application, false).await.unwrap().body(), "ok");
         assert_eq!(guess(closed, node, false).await.unwrap().body(), "ok");
-        assert!(guess(closed, application, false).await.unwrap_err().contains("no node answers"));
+        let error = guess(closed, application, false).await.unwrap_err();
+        assert!(error.to_string().starts_with("no node answers"), "{error}");
         assert_eq!(guess(closed, application, true).await.unwrap().body(), "ok, app");
     }
 }

@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Without `cluster.expect`, a node whose seed has a closed port serves alone after 10 s.
+/// With `cluster.expect = 1`, a node whose seed has a closed port serves alone after 10 s.
 const STALL: Duration = Duration::from_secs(15);
 
 #[test]

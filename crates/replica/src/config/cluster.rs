@@ -84,7 +84,8 @@ pub(super) fn name(checker: &mut Checker<'_>) -> Option<ClusterName> {
             return NAME_DEFAULT.parse().ok();
         }
         if checker.is_set("tls") {
-            checker.require(NAME, "name = \"…\" to [cluster]: the cluster of the certificate files");
+            checker
+                .require(NAME, "name = \"…\" to [cluster]: the cluster of the certificate files");
         } else {
             let example = "REPLICA__CLUSTER__SECRET with the secret of the other nodes (for a new \
                            cluster, the output of `replica-node secret`), or cluster.name for \

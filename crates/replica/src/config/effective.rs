@@ -70,7 +70,7 @@ impl Config {
 
             "cluster.name" => text(&cluster.name),
             "cluster.seeds" if !cluster.is_fixed() => list(&cluster.seeds),
-            "cluster.expect" if !cluster.is_fixed() => cluster.expect.to_string(),
+            "cluster.expect" if cluster.is_expect_set => cluster.expect.to_string(),
             "cluster.voters" => cluster.voters.to_string(),
             "cluster.voter_replace_after" => duration(cluster.voter_replace_after),
             "cluster.return_within" => duration(cluster.return_within),

@@ -48,8 +48,9 @@ pub struct ClusterSection {
     /// alone. Unused if the configuration fixes the members.
     pub seeds: Vec<Address>,
     /// Number of nodes that must be present to found a cluster; more than half of the nodes that
-    /// start together.
+    /// start together. It is 1 if it is not set, and the seeds then decide.
     pub expect: usize,
+    /// False if `expect` is the default. Even 1 changes when a node founds a cluster.
     pub(crate) is_expect_set: bool,
     /// Largest number of Raft voters: 1, 3 or 5.
     pub voters: usize,

@@ -84,6 +84,12 @@ impl LogControl {
         self.state.lock().own.expires_within(ms, now)
     }
 
+    /// True if the last logged view has no other member.
+    pub(crate) fn ran_alone(&self) -> bool {
+        let state = self.state.lock();
+        state.own.summary().history.view.as_ref().is_some_and(|view| view.members.len() == 1)
+    }
+
     /// See [`OwnLog::resumes_alone`].
     pub(crate) fn resumes_alone(&self) -> bool {
         self.state.lock().own.resumes_alone()

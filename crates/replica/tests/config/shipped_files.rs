@@ -28,6 +28,7 @@ fn node_toml_equals_the_defaults() {
     assert_eq!(written.revocation().given, defaults.revocation().given);
     assert_eq!(written.limits(), defaults.limits());
     assert_eq!(written.resp(), defaults.resp());
+    assert_eq!(written.persistence(), defaults.persistence());
 }
 
 /// Optional keys without a default are in the file as comments without a space after `#`.

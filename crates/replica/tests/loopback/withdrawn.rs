@@ -36,7 +36,8 @@ impl Split {
     async fn without_common_view() -> Self {
         let silent = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
         let seeds = silent.each_ref().map(|seed| seed.local_addr().unwrap().to_string());
-        let seeds = format!("cluster.seeds = {seeds:?}\ncluster.return_within = '10s'");
+        let seeds =
+            format!("cluster.seeds = {seeds:?}\ncluster.expect = 1\ncluster.return_within = '10s'");
         let (higher, lower) =
             tokio::join!(start_node("n1", "cluster.seeds = []"), start_node("n2", &seeds));
         Self { higher, lower }

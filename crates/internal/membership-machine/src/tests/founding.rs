@@ -94,6 +94,13 @@ fn wait(lookups: &[Lookup], reached: &[&'static str]) -> Option<u64> {
     seconds_to_found(&mut start(lookups, reached, 1))
 }
 
+/// Like [`start`], without `cluster.expect`.
+fn start_by_default(lookups: &[Lookup], reached: &[&'static str], ran_alone: bool) -> Node {
+    let own = LocalNode { address: "192.0.2.99:7".to_owned(), ran_alone, ..local("b") };
+    let settings = Settings { expect: 1, is_expect_set: false, ..settings() };
+    start_with(own, settings, lookups, reached)
+}
+
 fn waits_for(node: &mut Node) -> String {
     node.machine.poll_progress(|| None).waits_for.unwrap()
 }
@@ -196,6 +203,47 @@ fn a_log_with_another_key_holds_a_node_back_until_it_has_expired() {
     let settings = Settings { expect: 1, ..settings() };
     let mut node = start_with(own, settings, &[Lists(vec![at("b")])], &[]);
     assert_eq!(seconds_to_found(&mut node), Some(200));
+}
+
+#[test]
+fn by_default_a_node_that_may_be_cut_off_from_most_nodes_founds_nothing() {
+    for (lookups, reached, cause) in [
+        (vec![NoSuchName], &[][..], "neither itself nor another"),
+        (vec![Fails], &[], "neither itself nor another"),
+        (vec![Lists(vec![Closed, Closed])], &[], "neither itself nor another"),
+        (vec![Lists(vec![at("b"), Silent, Silent])], &[], "more seeds are silent"),
+        (vec![Lists(vec![at("b")]), Fails, Fails], &[], "more seeds are silent"),
+        (vec![Lists(vec![at("b"), at("c"), Silent, Silent, Silent])], &["c"], "more seeds"),
+    ] {
+        let mut node = start_by_default(&lookups, reached, false);
+        assert_eq!(seconds_to_found(&mut node), None, "{cause}");
+        let text = waits_for(&mut node);
+        for words in [cause, "cluster.expect = 1", "members recover --yes"] {
+            assert!(text.contains(words), "{text}");
+        }
+        assert!(node.machine.force_recovery([].into()).is_ok(), "{cause}");
+
+        assert!(wait(&lookups, reached).is_some(), "with cluster.expect = 1: {cause}");
+        let mut ran_alone = start_by_default(&lookups, reached, true);
+        assert_eq!(seconds_to_found(&mut ran_alone), wait(&lookups, reached), "{cause}");
+    }
+}
+
+#[test]
+fn by_default_half_of_the_seeds_found_a_cluster() {
+    for (lookups, reached, expected) in [
+        (vec![], &[][..], 2),
+        (vec![Lists(vec![at("b")])], &[], 0),
+        (vec![Lists(vec![at("b"), Closed, Closed])], &[], 10),
+        (vec![Lists(vec![at("b")]), NoSuchName, NoSuchName], &[], 10),
+        (vec![Lists(vec![at("b"), Silent])], &[], RETURN_WITHIN),
+        (vec![Lists(vec![at("b"), at("c"), Silent])], &["c"], 10),
+        (vec![Lists(vec![at("b"), at("c"), Silent, Silent])], &["c"], RETURN_WITHIN),
+        (vec![Lists(vec![at("c")])], &["c"], 10),
+    ] {
+        let mut node = start_by_default(&lookups, reached, false);
+        assert_eq!(seconds_to_found(&mut node), Some(expected));
+    }
 }
 
 #[test]

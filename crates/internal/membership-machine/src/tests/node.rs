@@ -257,6 +257,7 @@ pub(super) fn local(name: &str) -> LocalNode {
         zone: "".into(),
         start: START,
         foreign_log_expires: None,
+        ran_alone: false,
         resumes_alone: false,
     }
 }

@@ -20,7 +20,9 @@ use session::{HybridClock, Time};
 
 use super::processes::processes_of;
 use super::{KnownProcesses, LogHistory, LogReport, ProcessList, Processes, Stop};
-use crate::limits::{LATER_STOP_MS, LONG_ABSENCE_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX};
+use crate::limits::{
+    LATER_STOP_MS, LONG_ABSENCE_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX,
+};
 use crate::membership::{MemberName, View};
 
 /// What a log says besides its sessions. Part of the format of logs.

@@ -37,8 +37,7 @@ use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
-    Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
-    UnavailableReason, send_in_order,
+    Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit, send_in_order,
 };
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};

@@ -541,7 +541,12 @@ fn bound_foreign_log_wait_ms() {
     for (max_age_ms, wait_ms) in [(720 * HOUR_MS, FOREIGN_LOG_WAIT_MS), (60_000, 60_000)] {
         // A time in the future counts as now.
         let written = std::time::SystemTime::now() + Duration::from_hours(1);
-        fs::File::options().write(true).open(log_path(&dir)).unwrap().set_modified(written).unwrap();
+        fs::File::options()
+            .write(true)
+            .open(log_path(&dir))
+            .unwrap()
+            .set_modified(written)
+            .unwrap();
         let (log, _) = OpenLog::open(LogSettings {
             folder: Folder::of(dir.path(), "n1".parse().unwrap()).unwrap(),
             keys: Arc::new(ReadMostly::new(keys(&[2]))),

@@ -18,8 +18,13 @@ impl Volume {
     /// A cluster of `members`. Only the `holders` have a session.
     fn new(members: &str, holders: &str) -> Self {
         let dir = TempDir::new().unwrap();
-        let mut volume =
-            Self { dir, running: BTreeMap::new(), epoch: 0, written: SystemTime::UNIX_EPOCH, bytes_max: 1 << 20 };
+        let mut volume = Self {
+            dir,
+            running: BTreeMap::new(),
+            epoch: 0,
+            written: SystemTime::UNIX_EPOCH,
+            bytes_max: 1 << 20,
+        };
         members.chars().for_each(|name| volume.start(name));
         volume.log_view(members);
         for name in holders.chars() {
@@ -36,7 +41,11 @@ impl Volume {
         let (log, shards) = OpenLog::open(LogSettings {
             folder: Folder::of(self.dir.path(), text.parse().unwrap()).unwrap(),
             keys: Arc::new(ReadMostly::new(keys(&[1]))),
-            options: Options { shards: SHARDS, bytes_max: self.bytes_max, ..Options::new(Incarnation(start), (*text).into()) },
+            options: Options {
+                shards: SHARDS,
+                bytes_max: self.bytes_max,
+                ..Options::new(Incarnation(start), (*text).into())
+            },
             max_age_ms: HOUR_MS,
             restores_without_all: false,
             is_alone: false,

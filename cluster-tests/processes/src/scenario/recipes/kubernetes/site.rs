@@ -72,7 +72,8 @@ impl<'s> Site<'s> {
         let chart = recipe("helm").display().to_string();
         let mode = self.run.settings.mode.name();
         // Of two values, Helm takes the later one.
-        let values = format!("--set=persistence.enabled=false,{values},config.replication.mode={mode}");
+        let values =
+            format!("--set=persistence.enabled=false,{values},config.replication.mode={mode}");
         self.helm(&[&["upgrade", "--install", RELEASE, &chart, &values], options].concat())?;
         Ok(())
     }
