@@ -72,7 +72,7 @@ fn visitors_of_a_separate_cluster_with_the_same_secret_are_a_risk() {
     let addresses = free_udp_ports(2).unwrap();
     let [(_old, old_http), (new, new_http)] =
         [0, 1].map(|index| start(&mut node(&secret, &[addresses[index]], addresses[index])));
-    assert_eq!(page(new_http, "/health"), "ok\n");
+    assert_eq!(page(new_http, "/health"), "ok");
     // Only a write from well after the founding shows another cluster.
     wait_until("a visitor gets 503", || {
         let mut ada = Client::logged_in(old_http, "ada").unwrap();

@@ -49,6 +49,7 @@ fn a_crash_after_scaling_down_signs_nobody_out() {
 
 /// As when `replicas` goes from 5 to 3 together with a deploy, and later back to 5.
 #[test]
+#[ignore = "long; `cargo x ci test` runs it"]
 fn fewer_nodes_after_a_stop_of_all_sign_nobody_out_and_undo_no_logout() {
     for (mode, signal) in [("all-to-all", Signal::TERM), ("primary-backup", Signal::KILL)] {
         let (volume, secret) = (tempfile::tempdir().unwrap(), new_secret());

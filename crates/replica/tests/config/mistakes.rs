@@ -342,7 +342,7 @@ fn the_password_of_a_redis_is_shown_under_no_key() {
             assert!(!shown.contains("hunter2"), "{key}: {shown}");
         }
     }
-    with_cluster("resp.listen = 'unix:/run/replica@1/resp.sock'").unwrap();
+    with_cluster("[resp]\nlisten = 'unix:/run/replica@1/resp.sock'").unwrap();
 }
 
 #[test]

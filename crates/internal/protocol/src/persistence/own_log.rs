@@ -196,10 +196,14 @@ impl OwnLog {
     fn note_stop(&mut self, served: Time, sessions: u64, name: &MemberName, now: Time) -> Verdict {
         let LogSummary { history, processes, stops, is_redundant } = &mut self.summary;
         let Some(view) = history.view.clone() else { return Verdict::Keep };
-        processes.note_running(&view.members, served);
+        // The previous process may have set the sessions aside, and never have become a member. It
+        // may have settled members of the view, by borrowing their logs.
+        let is_noted = stops.iter().any(|stop| stop.id() == view.writer && stop.sessions > 0);
+        if !is_noted {
+            processes.note_running(&view.members, served);
+        }
         history.starts.iter().for_each(|start| processes.settle(*start, name, now));
-        if stops.iter().any(|stop| stop.id() == view.writer && stop.sessions > 0) {
-            // The previous process has set the sessions aside, and never became a member.
+        if is_noted {
             return Verdict::Keep;
         }
         let recent = served.minus(self.policy.wait_ms);

@@ -397,6 +397,6 @@ fn a_restart_discards_no_borrowed_stop() {
     for start in 2..=6 {
         log.borrow_log(found(&running(start, &[&all])), &name(start), NOW);
     }
-    log.handle_view(&agreed(50, &[&[101]]), NOW);
+    log.handle_view(&agreed(50, &[&[101, 7]]), NOW);
     assert_eq!(restart(&log).summary.set_aside().count(), 7);
 }
