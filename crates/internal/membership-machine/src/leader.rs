@@ -193,6 +193,7 @@ fn change_voters(known: &Knowledge, own: &LocalVoter, raft: &RaftStatus, output:
         voters: raft.voters.keys().copied().collect(),
         is_joint: raft.is_joint,
         learners: raft.learners.keys().copied().collect(),
+        lagging: raft.lagging.clone(),
         leader: own.status.raft_id,
         now_ms: millis(known.now()),
     };
@@ -300,6 +301,7 @@ mod tests {
             voters: ids.into(),
             is_joint: false,
             learners: [].into(),
+            lagging: [].into(),
             leader: ids[0],
             now_ms: 1_000,
         };

@@ -101,6 +101,8 @@ pub struct RaftStatus {
     pub learners: BTreeMap<RaftId, RaftNode>,
     /// For a leader: nodes whose log is nearly complete.
     pub caught_up: BTreeSet<RaftId>,
+    /// For a leader: other nodes that have not confirmed the last entry.
+    pub lagging: BTreeSet<RaftId>,
 }
 
 /// The authenticated sender of a request.
@@ -171,6 +173,7 @@ mod tests {
             voters: voters(count),
             learners: BTreeMap::new(),
             caught_up: [].into(),
+            lagging: [].into(),
         };
         assert!(!is_leading(&status(true, 3, None)));
         assert!(is_leading(&status(true, 3, Some(0))));

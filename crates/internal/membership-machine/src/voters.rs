@@ -64,6 +64,8 @@ pub struct VoterSelectionInput {
     pub is_joint: bool,
     /// Current learners.
     pub learners: BTreeSet<RaftId>,
+    /// The nodes that have not confirmed the last entry. One of them may just have crashed.
+    pub lagging: BTreeSet<RaftId>,
     /// Current leader. Replacing it costs an election.
     pub leader: RaftId,
     /// Current time, in milliseconds.
@@ -153,7 +155,7 @@ pub fn next_change(input: &VoterSelectionInput, policy: &VoterPolicy) -> Option<
         return Some(VoterChange::Promote { add, instead_of });
     }
     if let Some(voter) = selection.unwanted_voter(&wanted) {
-        return Some(VoterChange::RemoveVoter(voter));
+        return selection.has_quorum_without(voter).then_some(VoterChange::RemoveVoter(voter));
     }
     selection.unwanted_learner(&wanted).map(VoterChange::RemoveLearner)
 }
@@ -263,13 +265,22 @@ impl VoterSelection<'_> {
         }
     }
 
-    /// A voter that is not wanted: silent ones first, then ineligible ones, the leader last. A
-    /// group of two voters has no quorum if one is silent.
+    /// True if most of the other voters have confirmed the last entry. A crash shows there seconds
+    /// before its node counts as silent.
+    fn has_quorum_without(&self, voter: RaftId) -> bool {
+        let VoterSelectionInput { voters, lagging, .. } = self.input;
+        let confirming = voters.difference(lagging).filter(|id| **id != voter).count();
+        2 * confirming > voters.len() - 1
+    }
+
+    /// A voter that is not wanted: silent ones first, then lagging and ineligible ones, the leader
+    /// last. A group of two voters has no quorum if one is silent.
     fn unwanted_voter(&self, wanted: &BTreeSet<RaftId>) -> Option<RaftId> {
         let out = self.input.voters.difference(wanted).copied();
         out.min_by_key(|id| {
             let is_alive = self.alive_since(*id).is_some();
-            (*id == self.input.leader, is_alive, self.is_eligible(*id), *id)
+            let is_current = !self.input.lagging.contains(id);
+            (*id == self.input.leader, is_alive, is_current, self.is_eligible(*id), *id)
         })
     }
 
@@ -306,6 +317,7 @@ mod tests {
             voters: (1..=voters).map(RaftId).collect(),
             is_joint: false,
             learners: BTreeSet::new(),
+            lagging: BTreeSet::new(),
             leader: RaftId(1),
             now_ms: NOW,
         }
@@ -406,6 +418,19 @@ mod tests {
         let promote = VoterChange::Promote { add: RaftId(4), instead_of: Some(RaftId(2)) };
         assert_eq!(next(&mut input), promote);
         assert_eq!(next_change(&input, &VoterPolicy::default()), None);
+    }
+
+    #[test]
+    fn a_voter_that_leaves_just_after_the_crash_of_another_takes_no_quorum_along() {
+        let mut input = input(&["z"; 3], 3);
+        input.lagging.insert(RaftId(2));
+        input.candidates.get_mut(&RaftId(3)).unwrap().leaving = true;
+        assert_eq!(next_change(&input, &three()), Some(VoterChange::RemoveVoter(RaftId(2))));
+
+        input.candidates.get_mut(&RaftId(1)).unwrap().leaving = true;
+        assert_eq!(next_change(&input, &three()), None, "only the crashed voter would stay");
+        input.lagging.clear();
+        assert_eq!(next_change(&input, &three()), Some(VoterChange::RemoveVoter(RaftId(3))));
     }
 
     #[test]

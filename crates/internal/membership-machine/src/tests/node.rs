@@ -274,6 +274,7 @@ pub(super) fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
         voters: [(group.founder, RaftNode::default())].into(),
         learners: BTreeMap::new(),
         caught_up: BTreeSet::new(),
+        lagging: BTreeSet::new(),
     };
     let raft_id = if leads { group.founder } else { RaftId(2) };
     let status = VoterStatus { raft_id, raft: Some(raft), problem: None };

@@ -295,6 +295,7 @@ impl TestCluster {
             (raft_id, candidate)
         });
         let input = VoterSelectionInput {
+            lagging: raft.lagging.clone(),
             candidates: candidates.collect(),
             voters: raft.voters.keys().copied().collect(),
             is_joint: raft.is_joint,

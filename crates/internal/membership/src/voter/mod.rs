@@ -10,7 +10,7 @@ mod suite_tests;
 pub(crate) mod supervisor;
 mod watchdog;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -293,6 +293,12 @@ fn raft_status(raft: &Raft) -> RaftStatus {
         metrics.last_log_index.unwrap_or(0).saturating_sub(log.index) <= CAUGHT_UP_ENTRIES
     };
     let caught_up = matched.filter(|(_, log)| log.as_ref().is_some_and(is_caught_up));
+    let mut lagging = BTreeSet::new();
+    for (id, log) in metrics.replication.iter().flatten() {
+        if *id != metrics.id && log.map(|log| log.index) < metrics.last_log_index {
+            lagging.insert(*id);
+        }
+    }
     RaftStatus {
         leader: metrics.current_leader,
         is_leader: metrics.state == ServerState::Leader,
@@ -303,6 +309,7 @@ fn raft_status(raft: &Raft) -> RaftStatus {
         voters: membership.voter_ids().filter_map(raft_node).collect(),
         learners: membership.non_write_voter_ids().filter_map(raft_node).collect(),
         caught_up: caught_up.map(|(id, _)| *id).collect(),
+        lagging,
     }
 }
 
