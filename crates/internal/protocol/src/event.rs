@@ -63,7 +63,7 @@ const fn cause_at_peer() -> UnavailableReason {
 pub struct UserSession {
     /// Its key.
     pub key: SessionKey,
-    /// When it began.
+    /// When its user signed in, if the session records that; otherwise when it began.
     pub created: Timestamp,
     /// When a request last used it, as far as the answering owner knows.
     pub last_access: Time,

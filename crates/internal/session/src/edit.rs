@@ -215,9 +215,7 @@ impl<'a> Draft<'a> {
         let (stamp, context) = (self.stamp, self.context);
         // Compare with the session and not with the draft: earlier edits of this commit are the
         // client's own.
-        if let Edit::CompareAndSet { name, expected, .. } = edit
-            && self.session.attribute(name).and_then(|held| held.since) != *expected
-        {
+        if let Some(name) = self.session.failed_condition(std::slice::from_ref(edit)) {
             return Err(EditError::Changed(name.clone()));
         }
         if self.has_overflow && Overflow::takes(edit.name()) && self.apply_to_overflow(edit)? {

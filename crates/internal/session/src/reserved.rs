@@ -6,13 +6,14 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 11] = [
+pub const READ_ONLY: [&str; 12] = [
     LABEL,
     NAMESPACE,
     EXAMPLE,
     OVERFLOW,
     RENEWED,
     MADE_FROM,
+    SIGNED_IN,
     PERSISTENT,
     STARTED_BY,
     PROLONGS_REFRESH_TOKEN,
@@ -37,8 +38,13 @@ pub const OVERFLOW: &str = "replica.overflow";
 /// Marks a session that continues another one under a new id.
 pub const RENEWED: &str = "replica.renewed";
 
-/// The keys of the session and the refresh token that the client had when it signed in.
+/// The keys of the session and the refresh token that the client had when it signed in. The new
+/// refresh token has them too.
 pub const MADE_FROM: &str = "replica.made-from";
+
+/// When the user signed in: milliseconds since 1970 in eight bytes, big-endian. A refresh token has
+/// it too. The first session of a login without a refresh token needs none.
+pub const SIGNED_IN: &str = "replica.signed-in";
 
 /// Marks a session whose cookies outlive the browser.
 pub const PERSISTENT: &str = "replica.persistent";

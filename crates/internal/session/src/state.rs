@@ -191,6 +191,29 @@ impl Session {
         edits
     }
 
+    /// The time in the register [`SIGNED_IN`](crate::reserved::SIGNED_IN).
+    #[must_use]
+    pub fn recorded_sign_in(&self) -> Option<Time> {
+        let bytes = self.attributes.register(crate::reserved::SIGNED_IN)?;
+        Some(Time(u64::from_be_bytes(bytes.try_into().ok()?)))
+    }
+
+    /// The keys in the register [`MADE_FROM`](crate::reserved::MADE_FROM).
+    pub fn origins(&self) -> impl Iterator<Item = SessionKey> {
+        let bytes = self.attributes.register(crate::reserved::MADE_FROM).unwrap_or_default();
+        bytes.as_chunks().0.iter().copied().map(SessionKey)
+    }
+
+    /// The first attribute for which the condition of one of these edits does not hold.
+    #[must_use]
+    pub fn failed_condition<'e>(&self, edits: &'e [Edit]) -> Option<&'e crate::AttributeName> {
+        let has_failed = |edit: &&Edit| {
+            matches!(edit, Edit::CompareAndSet { name, expected, .. }
+                if self.attribute(name).and_then(|held| held.since) != *expected)
+        };
+        edits.iter().find(has_failed).map(Edit::name)
+    }
+
     /// True if the session is past its hard deadline.
     // Rule dead-on-arrival (T2).
     #[must_use]

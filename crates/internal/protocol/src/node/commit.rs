@@ -254,6 +254,13 @@ impl Node {
     // ended: a session made from its copy would outlive the logout.
     fn end(&mut self, requester: Requester, commit: &Commit, reason: EndReason, now: Time) {
         let key = commit.key;
+        // The edits of an end are only its conditions.
+        if let Some(name) =
+            self.store.session(key).and_then(|it| it.failed_condition(&commit.edits))
+        {
+            let changed = session::EditError::Changed(name.clone());
+            return self.answer(requester, CommitOutcome::Refused(changed));
+        }
         let (before, tombstone) = match self.store.get(key) {
             Some(StateRef::Alive(session)) => (
                 session.version.clone(),

@@ -74,11 +74,17 @@ impl UserLimits {
             | Lifecycle::EndAll(_)
             | Lifecycle::List => own,
         };
+        let mut same_browser = vec![own, replaced];
+        // The replaced session may have ended already, and no longer names its refresh token.
+        same_browser.extend(session.origins());
+        for (key, other) in store.sessions_of(user) {
+            // Parallel requests have made both from one session. Only one of them will stay.
+            if other.origins().any(|origin| session.origins().any(|own| own == origin)) {
+                same_browser.push(device_of(store, key));
+            }
+        }
         let mut others = devices_of(store, user, now);
-        others.retain(|(_, key)| {
-            let device = device_of(store, *key);
-            device != own && device != replaced
-        });
+        others.retain(|(_, key)| !same_browser.contains(&device_of(store, *key)));
         match others.first() {
             Some((_, oldest)) if others.len() >= limit.sessions_max => {
                 if limit.refuses {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use session::reserved::LABEL;
-use session::{EncodedValue, SessionKey, Time, Timestamp};
+use session::{EncodedValue, HybridTime, SessionKey, Time, Timestamp};
 
 use super::refresh_token::started_by;
 use super::sign_out::sessions_under;
@@ -25,6 +25,8 @@ pub(crate) fn list_sessions(store: &Store, user: SessionKey, now: Time) -> Vec<U
         let session = store.session(key)?;
         let label = session.attributes.register(LABEL);
         let label = label.filter(|label| label.len() <= LABEL_BYTES_MAX).map(EncodedValue::from);
+        let hlc = session.recorded_sign_in().map_or(created.hlc, HybridTime::at);
+        let created = Timestamp { hlc, ..created };
         Some(UserSession { key, created, last_access: session.last_access, label })
     });
     listed.collect()
