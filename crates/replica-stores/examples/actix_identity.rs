@@ -55,7 +55,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         None => Replica::local().await?,
     };
     let data = Data::new(replica.clone());
-    let store = ReplicaStore::new(&replica).with_rolling_sessions();
+    let store = ReplicaStore::new(&replica);
     let server = HttpServer::new(move || {
         // Your application has its own key. All nodes need the same one.
         let sessions = SessionMiddleware::new(store.clone(), Key::from(&[7; 64]));

@@ -75,7 +75,7 @@ fn unavailable<E>(_: E) -> StatusCode {
 }
 
 pub(crate) fn app(replica: &Replica) -> Router {
-    let store = ReplicaStore::new(replica).with_rolling_sessions();
+    let store = ReplicaStore::new(replica);
     // If you add `with_signed` or `with_private`, all nodes need the same key.
     let sessions = SessionManagerLayer::new(store.clone());
     Router::new()

@@ -10,7 +10,7 @@
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let replica = Replica::local().await?; // for a cluster: Replica::start
-//! let store = ReplicaStore::new(&replica).with_rolling_sessions(); // was: MemoryStore::default()
+//! let store = ReplicaStore::new(&replica); // was: MemoryStore::default()
 //! let sessions = store.layer(SessionManagerLayer::new(store.clone()));
 //! # Ok(())
 //! # }

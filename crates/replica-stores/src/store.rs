@@ -46,7 +46,7 @@ const ACK_LEVEL: Ack = Ack::All;
 /// }
 ///
 /// let replica = Replica::local().await?; // for a cluster: Replica::start
-/// let store = ReplicaStore::new(&replica).with_rolling_sessions();
+/// let store = ReplicaStore::new(&replica);
 /// let app = Router::new()
 ///     .route("/theme", get(show).post(choose))
 ///     .layer(store.layer(SessionManagerLayer::new(store.clone())));
@@ -77,7 +77,7 @@ const ACK_LEVEL: Ack = Ack::All;
 /// # let replica = replica::Replica::local().await?;
 /// # let cookie_secret = replica::config::generate_secret();
 /// let key = Key::from(cookie_secret.as_bytes()); // 64 bytes, the same on every instance
-/// let store = ReplicaStore::new(&replica).with_rolling_sessions();
+/// let store = ReplicaStore::new(&replica);
 /// let app = App::new()
 ///     .wrap(SessionMiddleware::new(store.clone(), key))
 ///     .wrap(store.middleware())
@@ -143,7 +143,7 @@ impl ReplicaStore {
             user_entry: None,
             has_spare_cookies: false,
             has_strict_logins: false,
-            has_rolling_sessions: false,
+            has_rolling_sessions: !replica.config().session().is_absolute_timeout_set,
             has_reported_early_end: Arc::default(),
             has_reported_cookie_name: Arc::default(),
             has_reported_user_entry: Arc::default(),
@@ -229,11 +229,9 @@ impl ReplicaStore {
         self
     }
 
-    /// Lets a new session live as long as your library moves its expiry, as with
-    /// `Expiry::OnInactivity`. By default, it ends after `session.absolute_timeout` or at its first
-    /// expiry, whichever is later, however much it is used.
-    ///
-    /// See the example of [`ReplicaStore`].
+    /// Lets a new session live as long as your library moves its expiry, even if
+    /// `session.absolute_timeout` is set. Without that setting, this is the default. With it, a
+    /// session otherwise ends at that age or at its first expiry, whichever is later.
     #[must_use]
     pub const fn with_rolling_sessions(mut self) -> Self {
         self.has_rolling_sessions = true;
@@ -394,8 +392,9 @@ impl ReplicaStore {
         if is_early && !self.has_reported_early_end.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "a session will end long before the expiry that the application has set: to keep \
-                 active users signed in, use ReplicaStore::with_rolling_sessions; to give a \
-                 session a longer expiry than its first one, also change its id"
+                 active users signed in, unset session.absolute_timeout or use \
+                 ReplicaStore::with_rolling_sessions; to give a session a longer expiry than its \
+                 first one, also change its id"
             );
         }
     }

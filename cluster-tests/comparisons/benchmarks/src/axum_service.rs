@@ -70,7 +70,7 @@ pub(crate) async fn run(
 
 /// As `docs/use/migrate.md` sets it up.
 fn with_store(replica: &Replica) -> Router {
-    let store = ReplicaStore::new(replica).with_rolling_sessions().with_user_entry(USER);
+    let store = ReplicaStore::new(replica).with_user_entry(USER);
     let sessions =
         SessionManagerLayer::new(store.clone()).with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT));
     session_routes().layer(store.layer(sessions))

@@ -20,12 +20,3 @@ fn the_commands_for_a_migration_add_no_cryptography_provider() {
         assert!(!tree.contains("aws-lc-rs"), "{options}");
     }
 }
-
-/// The stores that they replace have no absolute timeout.
-#[test]
-fn the_steps_of_a_migration_keep_active_users_signed_in() {
-    let page = std::fs::read_to_string("../../docs/use/migrate.md").unwrap();
-    let stores: Vec<_> = page.lines().filter(|line| line.starts_with("+    let store")).collect();
-    assert_eq!(stores.len(), 2);
-    assert!(stores.iter().all(|line| line.contains(".with_rolling_sessions()")), "{stores:?}");
-}

@@ -10,10 +10,17 @@ use crate::scripted::{Jar, Setup, Site};
 use crate::sites::{LOGIN, default_store, during, sites, store, until_signed_out};
 
 #[tokio::test]
-async fn with_rolling_sessions_a_weekly_visitor_is_signed_in_after_a_year() {
-    let node = Replica::local().await.unwrap();
-    let rolling = default_store(&node).with_rolling_sessions();
-    for (store, expected) in [(default_store(&node), "-"), (rolling, "ada")] {
+async fn a_weekly_visitor_is_signed_in_after_a_year_unless_a_maximum_age_is_set() {
+    for (settings, always_rolls, expected) in [
+        ("", false, "ada"),
+        ("session.absolute_timeout = '24h'", false, "-"),
+        ("session.absolute_timeout = '24h'", true, "ada"),
+    ] {
+        let node = Replica::local_with(settings).await.unwrap();
+        let mut store = default_store(&node);
+        if always_rolls {
+            store = store.with_rolling_sessions();
+        }
         let setup =
             Setup { layer: Some(store.clone()), lifetime: Duration::weeks(2), always_saves: true };
         for site in sites(&store, &setup).await {

@@ -112,6 +112,8 @@ pub struct SessionSection {
     pub anonymous_idle_timeout: Duration,
     /// A session ends at this age, even if it is in use.
     pub absolute_timeout: Duration,
+    /// False if `absolute_timeout` is the default. The sessions of `replica-stores` then have none.
+    pub is_absolute_timeout_set: bool,
     /// How many sessions a user may have; `None` for no limit.
     pub max_per_user: Option<usize>,
     /// What happens when a user signs in again.

@@ -40,6 +40,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> SessionSection {
             TIMEOUT_MIN..=absolute_timeout,
         ),
         absolute_timeout,
+        is_absolute_timeout_set: checker.is_set(absolute_key),
         max_per_user: checker.count("session.max_per_user", 1..=PER_USER_MAX),
         at_max: checker.get("session.at_max").unwrap_or(AtMax::EndOldest),
         limits: SessionLimits {
