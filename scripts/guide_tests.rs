@@ -23,8 +23,8 @@ async fn node() -> Replica {
 }
 
 /// An application with one handler.
-fn page<T: 'static>(node: &Replica, handler: impl Handler<T, Replica>) -> Router {
-    Router::new().fallback(handler).layer(SessionLayer::new(node)).with_state(node.clone())
+fn page<T: 'static>(node: &Replica, handler: impl Handler<T, ()>) -> Router {
+    Router::new().fallback(handler).layer(SessionLayer::new(node))
 }
 
 /// An application with the routes of one module of the guide.
@@ -345,6 +345,56 @@ async fn a_user_of_the_shop_is_no_administrator() {
     let mut ada = Browser::signed_in(&node, "ada").await.unwrap();
     assert_eq!(ada.get(&app, "/name").await.body(), "ada");
     assert_eq!(ada.get(&app, "/admin/name").await.status(), 401);
+}
+
+#[tokio::test]
+async fn two_tenants_on_three_nodes_each_have_their_own_user() {
+    let nodes: [Replica; 3] = cluster().await.unwrap();
+    let apps = nodes.each_ref().map(|node| tenants_1::app(node, login_and_name()));
+    let [mut laptop, mut phone] = [Browser::default(), Browser::default()];
+    laptop.post(&apps[0], "http://acme.example/", "").await;
+    assert_eq!(laptop.get(&apps[1], "http://other.example/").await.status(), 401);
+    laptop.post(&apps[1], "http://other.example/", "").await;
+    phone.post(&apps[2], "http://ACME.example:8080/", "").await;
+    assert_eq!(phone.post(&apps[2], "/logout-everywhere", "").await.status(), 200);
+    for app in &apps {
+        assert_eq!(laptop.get(app, "http://acme.example/").await.status(), 401);
+        assert_eq!(laptop.get(app, "http://other.example/").await.body(), "ada");
+    }
+    assert_eq!(Browser::default().get(&apps[0], "/").await.status(), 400);
+}
+
+#[tokio::test]
+async fn a_password_is_asked_for_again_after_five_minutes() {
+    use ask_for_the_password_again_1::{confirm, needs_password};
+
+    let node = node().await;
+    let session = signed_in(&node).await;
+    for _ in 0..2 {
+        assert!(!needs_password(&node, &session).unwrap());
+        node.advance_clock(6 * MINUTE);
+        assert!(needs_password(&node, &session).unwrap());
+        confirm(&node, &session).unwrap();
+        session.save().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_form_for_another_user_does_not_run_as_the_admin_after_a_timeout() {
+    use act_as_another_user_1::{ACTS_AS, acting_user};
+
+    let node = node().await;
+    let begin = async |session: Session| {
+        stay_signed_in_1::sign_in_and_stay(&session, "root")?;
+        session.set(ACTS_AS, "ada")
+    };
+    let form = page(&node, async |session: Session, user: String| acting_user(&session, &user));
+    let mut admin = Browser::default();
+    admin.get(&page(&node, begin), "/").await;
+    assert_eq!(admin.post(&form, "/", "ada").await.body(), "ada");
+    node.advance_clock(60 * MINUTE);
+    assert_eq!(admin.post(&form, "/", "ada").await.status(), 403);
+    assert_eq!(admin.post(&form, "/", "root").await.body(), "root");
 }
 
 #[tokio::test]

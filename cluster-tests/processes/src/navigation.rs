@@ -222,12 +222,13 @@ fn app(sessions: SessionLayer) -> Router {
     };
     let mail = async |session: Session| session.set(CODE, "1234").map(|()| "stored");
     let code = async |session: Session| session.get(CODE).map(Option::unwrap_or_default);
+    let callback = || SameOriginLayer::new().trust_if(|_| true);
     Router::new()
         .route("/logout", post(logout))
         .layer(SameOriginLayer::new())
-        .route("/single-logout", post(logout))
+        .route("/single-logout", post(logout).layer(callback()))
         .route("/", get(page))
-        .route("/account", any(page))
+        .route("/account", any(page).layer(callback()))
         .route("/tab", get(tab))
         .route("/check", post(async |_: Csrf| ()))
         .route("/login", post(login))

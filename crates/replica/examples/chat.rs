@@ -9,7 +9,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, Redirect};
 use axum::{Router, routing::get, routing::post};
 use futures_util::{Stream, stream};
-use replica::{AuthUser, LoginSession, Replica, Session, SessionLayer};
+use replica::{AuthUser, LoginSession, Replica, SameOriginLayer, Session, SessionLayer};
 use tokio::sync::broadcast::{Sender, error::RecvError};
 
 const PAGE: &str = "<form method=post action=/login><input name=user><button>Log in</button></form>
@@ -78,6 +78,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .route("/say", post(say))
         .route("/login", post(login))
         .route("/logout", post(logout))
+        .layer(SameOriginLayer::new())
         .layer(SessionLayer::new(&replica))
         .with_state(Sender::new(100));
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8080".to_owned());

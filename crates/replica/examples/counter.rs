@@ -6,7 +6,9 @@ use axum::{
     Router,
     routing::{get, post},
 };
-use replica::{Config, Counter, LoginSession, Register, Replica, Session, SessionLayer};
+use replica::{
+    Config, Counter, LoginSession, Register, Replica, SameOriginLayer, Session, SessionLayer,
+};
 
 const VISITS: Counter = Counter::new("visits"); // concurrent additions are summed
 const THEME: Register<String> = Register::new("theme"); // the last write wins
@@ -39,6 +41,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .route("/", get(visit))
         .route("/theme", post(set_theme))
         .route("/login", post(login))
+        .layer(SameOriginLayer::new()) // refuses the forms of other sites
         .layer(SessionLayer::new(&replica));
     let address = address.unwrap_or_else(|| "127.0.0.1:8080".into());
     let listener = tokio::net::TcpListener::bind(address).await?;

@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use axum::extract::{Form, State};
+use axum::extract::Form;
 use axum::http::{HeaderMap, StatusCode, header::USER_AGENT};
 use axum::response::{Html, IntoResponse, Redirect};
 use axum::{Router, routing::get, routing::post};
 use replica::{
-    AuthUser, Config, Csrf, Error, LoginSession, Replica, Session, SessionLayer, SignIn,
+    AuthUser, Config, Csrf, Error, LoginSession, Replica, Session, SessionHandle, SessionLayer,
+    SignIn,
 };
 
 /// How long a device stays signed in, however seldom it is used.
@@ -24,7 +25,7 @@ struct Login {
 
 #[derive(serde::Deserialize)]
 struct Device {
-    handle: String,
+    handle: SessionHandle,
 }
 
 async fn form() -> Html<&'static str> {
@@ -45,11 +46,11 @@ async fn login(
 async fn devices(
     AuthUser(user): AuthUser,
     session: Session,
-    State(replica): State<Replica>,
+    replica: Replica,
 ) -> replica::Result<Html<String>> {
     let csrf = format!("<input type=hidden name=csrf value={}>", session.csrf_token());
-    let mut page = format!("<h1>Devices of {}</h1>", escape(user.as_str()));
-    for device in replica.sessions_of(user.as_str()).await? {
+    let mut page = format!("<h1>Devices of {}</h1>", escape(&user));
+    for device in replica.sessions_of(&user).await? {
         let label = escape(&device.label.unwrap_or_default());
         page += &match session.handle() == Some(device.handle) {
             true => format!("<p>{label} (this one)</p>"),
@@ -66,12 +67,10 @@ async fn devices(
 
 async fn end(
     AuthUser(user): AuthUser,
-    State(replica): State<Replica>,
+    replica: Replica,
     Csrf(Form(device)): Csrf<Form<Device>>,
 ) -> axum::response::Result<Redirect> {
-    if let Ok(handle) = device.handle.parse()
-        && replica.end_one(user.as_str(), handle).await?
-    {
+    if replica.end_one(&user, device.handle).await? {
         return Ok(Redirect::to("/"));
     }
     // The device may have a new session, with another handle.
@@ -105,8 +104,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .route("/login", get(form).post(login))
         .route("/end", post(end))
         .route("/others", post(end_others))
-        .layer(sessions)
-        .with_state(replica.clone());
+        .layer(sessions);
     let listener = tokio::net::TcpListener::bind(address).await?;
     println!("http://{}", listener.local_addr()?);
     Ok(replica.serve(listener, app).await?)

@@ -47,6 +47,18 @@ pub enum OpenError {
     /// The extractor was used outside of the layer.
     #[error("a handler asks for the session outside of SessionLayer: add the layer to its router")]
     NoLayer,
+    /// A page of another origin has sent the request with a method such as POST, and no
+    /// `SameOriginLayer` has let it through.
+    #[error(
+        "a request from another web site gets no session: if the site is trusted, give this route \
+         a SameOriginLayer with trust or trust_if; a login callback must also call sign_in or renew"
+    )]
+    CrossOrigin,
+    /// The request belongs to no [tenant](crate::Replica::tenant), or the tenant's name is invalid.
+    #[error(
+        "the tenant is unknown, or its name has other characters than letters, digits and -_.:[]"
+    )]
+    NoTenant,
 }
 
 /// Why an attribute could not be written. Other edits of the request are not affected.
@@ -269,7 +281,7 @@ pub enum ServeError {
 ///
 /// | status | cause |
 /// |---|---|
-/// | 400 | The name of an attribute or a user is invalid. |
+/// | 400 | The name of an attribute, a user or a tenant is invalid. |
 /// | 401 | Nobody is signed in, or a refresh token was refused. |
 /// | 403 | The request comes from another origin, or has a wrong CSRF token. |
 /// | 409 | An edit conflicts with the stored attribute, or the user has too many sessions. |

@@ -104,7 +104,9 @@ pub use replica::Replica;
 pub use replica::keyspace;
 pub use session::Session;
 pub use session::events::{SessionEvent, SessionEventKind, SessionEvents};
-pub use session::key::{Codec, Counter, IntoValue, Json, JsonError, Key, Raw, Register, Set};
+pub use session::key::{
+    Codec, Counter, IntoValue, Json, JsonError, Key, Messages, Raw, Register, Set,
+};
 pub use session::plan::Attributes;
 pub use session::refresh_token::{RefreshToken, Refreshed};
 pub use session::sign_in::SignIn;

@@ -81,6 +81,10 @@ pub(crate) const ENDS_ANSWERED_MAX: usize = 1_000;
 /// by trying.
 pub(crate) const KEY_ID_BYTES_MIN: usize = 16;
 
+/// Values in a list of [`Messages`](crate::Messages): more than a page can show. A client that never
+/// loads the next page must not fill its session. Parallel requests may exceed it until the next one.
+pub const MESSAGES_MAX: usize = 32;
+
 /// Events that wait until the application takes them; about 100 bytes each.
 pub const EVENTS_WAITING_MAX: usize = 16_384;
 
@@ -113,6 +117,24 @@ pub(crate) const PREFIX_TRIES_MAX: usize = 256;
 /// How long a request may still be in progress after a login has replaced its session id, in
 /// milliseconds. Browsers and proxies time out earlier.
 pub(crate) const ROTATION_MS: u64 = 60_000;
+
+/// How long a renewal waits for the first owner of its session, which decides between parallel
+/// renewals. An owner that takes longer probably hangs, and any owner will do.
+pub(crate) const FIRST_OWNER_WAIT: Duration = Duration::from_secs(1);
+
+/// How long the session of a superseded sign-in stays. The later sign-in needs a few round trips to
+/// find it, and fails without it. A surplus of devices ends only after a longer time.
+pub(crate) const SUPERSEDED_WAIT: Duration = Duration::from_secs(2);
+
+/// For this long, a client that needs a user and sends a replaced id is told to repeat its request,
+/// in milliseconds. Its new id is on its way, or lost.
+#[cfg(feature = "axum")]
+pub(crate) const REPEAT_MS: u64 = 3_000;
+
+/// How long each such answer is held back. The new id has time to arrive, and a browser that has
+/// lost it stays below its limit of 20 redirects.
+#[cfg(feature = "axum")]
+pub(crate) const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The latest sessions of a user among which the successor of a replaced id is sought. Each costs a
 /// read, and a browser whose response was lost comes back within seconds.

@@ -11,7 +11,7 @@ mod users;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
 use session::{Incarnation, TokenKeys};
@@ -21,7 +21,7 @@ use transport::NodeName;
 
 use crate::cluster::driver::Driver;
 use crate::cluster::membership_task::MembershipHandle;
-use crate::config::{Config, CookieSection};
+use crate::config::Config;
 use crate::error::StopError;
 use crate::limits::{
     CLOSE_TIMEOUT, FLUSH_POLL_INTERVAL, FLUSH_RECONNECT_WAIT, FLUSH_REPORT_INTERVAL, FLUSH_TIMEOUT,
@@ -31,8 +31,9 @@ use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
 use crate::refusals::Refusals;
 use crate::runtime::{NodeRuntime, Spawner};
-use crate::session::namespace::{Applications, Namespace};
+use crate::session::namespace::{Application, Applications, Namespace};
 use crate::session::repository::Repository;
+use crate::session::system_time;
 
 /// The *node*: the part of your program that stores sessions, and copies them to your other
 /// instances. Start one in `main`.
@@ -42,14 +43,12 @@ use crate::session::repository::Repository;
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use axum::{Router, extract::State, routing::get};
+/// use axum::{Router, routing::get};
 /// use replica::{AuthUser, Replica, SessionLayer};
 ///
-/// async fn devices(
-///     State(replica): State<Replica>,
-///     AuthUser(user): AuthUser,
-/// ) -> replica::Result<String> {
-///     let sessions = replica.sessions_of(user.as_str()).await?;
+/// // A handler gets the `Replica` of its layer. Clones share the node.
+/// async fn devices(replica: Replica, AuthUser(user): AuthUser) -> replica::Result<String> {
+///     let sessions = replica.sessions_of(&user).await?;
 ///     Ok(format!("Devices: {}", sessions.len()))
 /// }
 ///
@@ -57,8 +56,7 @@ use crate::session::repository::Repository;
 /// let replica = Replica::local().await?;
 /// let app = Router::new()
 ///     .route("/devices", get(devices))
-///     .layer(SessionLayer::new(&replica))
-///     .with_state(replica.clone()); // clones share the node
+///     .layer(SessionLayer::new(&replica));
 ///
 /// // `main` ends with `replica.serve(listener, app).await`. In a test:
 /// let mut ada = replica::testing::Browser::signed_in(&replica, "ada").await?;
@@ -76,7 +74,7 @@ use crate::session::repository::Repository;
 /// | list and end the sessions of a user | [`sessions_of`](Self::sessions_of), [`end_one`](Self::end_one), [`end_all`](Self::end_all) |
 /// | use a session outside of a request | [`open`](Self::open), [`open_one`](Self::open_one), [`new_session`](Self::new_session) |
 /// | give API clients refresh tokens | [`create_refresh_token`](Self::create_refresh_token), [`refresh`](Self::refresh) |
-/// | run several applications | [`namespace`](Self::namespace) |
+/// | run several applications or tenants | [`namespace`](Self::namespace), [`tenant`](Self::tenant) |
 /// | monitor | [`health`](Self::health), [`metrics`](Self::metrics), [`status`](Self::status), [`events`](Self::events) |
 ///
 /// # Shutdown
@@ -131,20 +129,46 @@ pub(crate) struct Shared {
 impl Replica {
     /// The handle for the application without a namespace.
     pub(crate) fn of(shared: Arc<Shared>) -> Self {
-        let cookie = shared.config.session().cookie.clone();
-        Self::of_application(shared, Namespace::default(), cookie)
+        let application = shared.applications.get(Namespace::default());
+        Self::of_namespace(shared, application, Namespace::default())
     }
 
-    fn of_application(shared: Arc<Shared>, namespace: Namespace, cookie: CookieSection) -> Self {
+    /// `namespace` is that of the application, or of one of its tenants.
+    pub(crate) fn of_namespace(
+        shared: Arc<Shared>,
+        application: Arc<Application>,
+        namespace: Namespace,
+    ) -> Self {
+        // Configured names contain no dot, so no two namespaces share a name.
+        let name_in = |namespace: &Namespace, cookie: &str| match namespace.name() {
+            "" => cookie.to_owned(),
+            name => format!("{cookie}.{name}"),
+        };
+        let configured = &shared.config.session().cookie;
+        let mut cookie = configured.renamed(|name| name_in(&namespace, name));
+        // A load balancer knows no tenants.
+        cookie.route_name =
+            configured.route_name.as_ref().map(|name| name_in(&application.namespace, name));
         let repository = Repository {
             driver: shared.driver.clone(),
             config: shared.config.clone(),
             keys: shared.keys.clone(),
-            application: shared.applications.get(namespace, cookie),
+            application,
+            namespace,
+            cookie,
             spawner: shared.spawner.clone(),
             _node: shared.clone(),
         };
         Self { shared, repository: Arc::new(repository) }
+    }
+
+    /// The time by which this node stamps and expires sessions. It follows the other nodes, and
+    /// `advance_clock` in a test.
+    ///
+    /// See the example of [`Session::signed_in_at`](crate::Session::signed_in_at).
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        system_time(self.repository.now())
     }
 
     /// The name of this node.

@@ -36,121 +36,23 @@
 //! # }
 //! ```
 
+mod browser;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use axum::Router;
-use axum::body::{Body, to_bytes};
-use axum::extract::Request;
-use axum::http::header::{COOKIE, SET_COOKIE};
-use axum::http::{HeaderValue, Response};
-use axum::response::IntoResponse;
-use cookie::Cookie;
-use cookie::time::OffsetDateTime;
-use tower::Service;
-
+pub use self::browser::Browser;
 use crate::config::Config;
 use crate::error::StartError;
 use crate::replica::Replica;
 use crate::secrets::Secrets;
-use crate::session::Session;
 
 /// How often a new cluster is checked for readiness.
 const READY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Nodes connect within seconds, even on a busy machine. A test should fail rather than hang.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Sends requests to a router without a network, and keeps the cookies of the responses. Each
-/// request may go to another node. It follows no redirect. See the [example](self).
-///
-/// Its methods panic if a request is invalid or a body is truncated.
-#[derive(Clone, Debug, Default)]
-pub struct Browser {
-    /// Values by name. Every request sends all of them, whatever their path and domain.
-    ///
-    /// To test ["stay signed in"](crate::SignIn::remember), close the browser with
-    /// `cookies.retain(|name, _| name.ends_with("-refresh"))`.
-    pub cookies: BTreeMap<String, String>,
-}
-
-impl Browser {
-    /// Creates a session in which `user` is signed in, and a browser with its cookies. See the
-    /// [example](self).
-    ///
-    /// # Errors
-    /// Same as [`Session::sign_in`] and [`Session::save`].
-    pub async fn signed_in(replica: &Replica, user: &str) -> crate::error::Result<Self> {
-        let session = replica.new_session();
-        session.sign_in(user)?;
-        session.save().await?;
-        Ok(Self::with_session(&session))
-    }
-
-    /// Creates a browser with the cookies of a session. [Save](Session::save) the session first.
-    #[must_use]
-    pub fn with_session(session: &Session) -> Self {
-        let names = &session.repository().application.cookie;
-        let id = session.id().map(|id| (names.name.clone(), id.to_cookie()));
-        let token = session.token().map(|token| (names.token_name.clone(), token));
-        Self { cookies: id.into_iter().chain(token).collect() }
-    }
-
-    /// Sends a GET request. See the [example](self).
-    pub async fn get(&mut self, app: &Router, path: &str) -> Response<String> {
-        self.send(app, Request::get(path).body(Body::empty()).expect("the path is valid")).await
-    }
-
-    /// Sends a POST request. Its body is anything that a handler could return, such as
-    /// `Form([("user", "ada")])`, `Json(value)` or text. See the [example](cluster()).
-    pub async fn post(
-        &mut self,
-        app: &Router,
-        path: &str,
-        body: impl IntoResponse,
-    ) -> Response<String> {
-        let (encoded, body) = body.into_response().into_parts();
-        assert!(encoded.status.is_success(), "the body cannot be encoded");
-        let mut request = Request::post(path).body(body).expect("the path is valid");
-        *request.headers_mut() = encoded.headers;
-        self.send(app, request).await
-    }
-
-    /// Sends any request, with the cookies added. See the [example](crate::SessionLayer::on_error).
-    pub async fn send(&mut self, app: &Router, mut request: Request) -> Response<String> {
-        for (name, value) in &self.cookies {
-            let pair = HeaderValue::from_bytes(format!("{name}={value}").as_bytes());
-            request.headers_mut().append(COOKIE, pair.expect("the cookie is valid"));
-        }
-        let Ok(response) = app.clone().call(request).await;
-        self.store_cookies(&response);
-        let (parts, body) = response.into_parts();
-        let body = to_bytes(body, usize::MAX).await.expect("the body is complete");
-        Response::from_parts(parts, String::from_utf8_lossy(&body).into_owned())
-    }
-
-    /// Stores the cookies of a response. To test a response that arrives late, send the request
-    /// with a clone of this browser, and pass its response here.
-    pub fn store_cookies<B>(&mut self, response: &Response<B>) {
-        response.headers().get_all(SET_COOKIE).iter().for_each(|cookie| self.store(cookie));
-    }
-
-    /// Stores or deletes a cookie. Ignores an invalid one, as browsers do.
-    fn store(&mut self, header: &HeaderValue) {
-        let Ok(text) = str::from_utf8(header.as_bytes()) else { return };
-        let Ok(cookie) = Cookie::parse(text) else { return };
-        let is_over = match cookie.max_age() {
-            Some(age) => !age.is_positive(),
-            None => cookie.expires_datetime().is_some_and(|end| end <= OffsetDateTime::now_utc()),
-        };
-        if is_over {
-            self.cookies.remove(cookie.name());
-        } else {
-            self.cookies.insert(cookie.name().to_owned(), cookie.value().to_owned());
-        }
-    }
-}
 
 /// Starts a cluster of `N` nodes in this process, and waits until all of them are connected and
 /// ready. To crash a node, drop it and the routers that use it; to stop it cleanly, call
@@ -186,14 +88,33 @@ impl Browser {
 /// Outside of a tokio runtime with time and I/O enabled, or if the nodes do not connect within two
 /// minutes.
 pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
+    cluster_with("").await
+}
+
+/// Like [`cluster`], with some [settings](crate::config) in TOML, as in [`Replica::local_with`].
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let [first, _second] = replica::testing::cluster_with("session.max_per_user = 2").await?;
+/// assert_eq!(first.config().session().max_per_user, Some(2));
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// A setting is invalid; otherwise the same as [`cluster`].
+///
+/// # Panics
+/// Same as [`cluster`].
+pub async fn cluster_with<const N: usize>(settings: &str) -> Result<[Replica; N], StartError> {
     // The system chooses each port when the node starts. Until then, an unused port is the
     // placeholder. One of two nodes knows the other's address, which is enough for a connection.
     let mut members: BTreeMap<String, SocketAddr> =
         (1..).take(N).map(|port| (format!("n{port}"), ([127, 0, 0, 1], port).into())).collect();
     let mut nodes = Vec::new();
-    for secrets in Secrets::generate(&Config::local(&members, "")?)? {
+    for secrets in Secrets::generate(&Config::local(&members, settings)?)? {
         let name = secrets.identity.name().to_string();
-        let node = Replica::start_with(Config::local(&members, "")?, secrets).await?;
+        let node = Replica::start_with(Config::local(&members, settings)?, secrets).await?;
         // The test may move the clocks right after a read.
         node.shared.driver.hurry_touches();
         members.insert(name, node.local_addr());
@@ -226,8 +147,7 @@ impl Replica {
     /// Requests in progress may time out. See the [example](crate::testing).
     ///
     /// In a cluster, move all clocks at once: `for node in &nodes { node.advance_clock(by) }`.
-    /// A node that has not heard of the last use of a session yet may then forget the session too
-    /// early.
+    /// From then on, each request and each `save` waits until the other nodes know of it.
     pub fn advance_clock(&self, by: Duration) {
         self.shared.driver.advance_clock(by);
     }

@@ -1,16 +1,21 @@
 //! The module `testing`, used as in the tests of a service.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::{COOKIE, HeaderMap, HeaderValue, SET_COOKIE};
 use axum::response::AppendHeaders;
 use axum::routing::{get, post};
-use axum::{Json, Router};
-use futures_util::FutureExt as _;
+use axum::{Form, Json, Router};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use replica::testing::{Browser, cluster};
-use replica::{Ack, AuthUser, Counter, Health, Replica, Session, SessionLayer};
+use replica::{
+    Ack, AuthUser, Counter, Health, Replica, Session, SessionHandle, SessionLayer, SessionSummary,
+};
 
 const VISITS: Counter = Counter::new("visits");
 
@@ -183,4 +188,88 @@ async fn a_request_can_wait_for_more_nodes_than_configured() {
         session.add(VISITS, 1).unwrap();
         assert_eq!(session.save().await.unwrap().asked, asked);
     }
+}
+
+/// The second step alone is within the idle timeout, but a node that has missed the use before it
+/// would count both.
+#[tokio::test]
+async fn every_node_knows_of_a_read_before_the_clocks_move_again() {
+    let nodes: [Replica; 3] = cluster().await.unwrap();
+    let read = |node| Router::new().fallback(async |_: AuthUser| ()).layer(SessionLayer::new(node));
+    for first in 0..nodes.len() {
+        let mut ada = Browser::signed_in(&nodes[first], "ada").await.unwrap();
+        for (step, minutes) in [10, 25].into_iter().cycle().take(12).enumerate() {
+            nodes.iter().for_each(|node| node.advance_clock(minutes * MINUTE));
+            let answer = ada.get(&read(&nodes[step % nodes.len()]), "/").await;
+            assert_eq!(answer.status(), 200, "step {step}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_host_has_its_own_cookies_and_shares_those_of_its_domain() {
+    let echo = async |headers: HeaderMap| {
+        let cookies = headers.get_all(COOKIE).iter().map(|cookie| cookie.to_str().unwrap());
+        cookies.collect::<Vec<_>>().join(" ")
+    };
+    let set = async |cookie: String| [(SET_COOKIE, cookie)];
+    let app = Router::new().route("/", get(echo).post(set));
+    let mut browser = Browser::default();
+    browser.post(&app, "http://a.shop.example/", "own=a").await;
+    browser.post(&app, "/", "all=1; Domain=shop.example").await;
+    browser.post(&app, "http://b.shop.example/", "own=b").await;
+    for (host, cookies) in [
+        ("othershop.example", ""),
+        ("A.shop.example:8080", "all=1 own=a"),
+        ("shop.example", "all=1"),
+        ("b.shop.example", "all=1 own=b"),
+    ] {
+        let request = Request::get("/").header("host", host).body(Body::empty()).unwrap();
+        assert_eq!(browser.send(&app, request).await.body(), cookies, "{host}");
+    }
+}
+
+#[tokio::test]
+async fn a_handler_learns_the_address_of_the_browser() {
+    let address = async |ConnectInfo(client): ConnectInfo<SocketAddr>| client.ip().to_string();
+    let app = Router::new().fallback(address);
+    let mut browser = Browser::default();
+    assert_eq!(browser.get(&app, "/").await.body(), "127.0.0.1");
+    let client = ConnectInfo(SocketAddr::from(([192, 0, 2, 1], 1)));
+    let request = Request::get("/").extension(client).body(Body::empty()).unwrap();
+    assert_eq!(browser.send(&app, request).await.body(), "192.0.2.1");
+}
+
+#[tokio::test]
+async fn an_endless_stream_is_cut_off() {
+    static BLOCK: [u8; 1 << 20] = [b'x'; _];
+    let waits = async || {
+        Body::from_stream(stream::iter([Ok::<_, Infallible>("first")]).chain(stream::pending()))
+    };
+    let floods = async || Body::from_stream(stream::repeat(Ok::<_, Infallible>(&BLOCK[..])));
+    let app = Router::new().route("/waits", get(waits)).route("/floods", get(floods));
+    assert_eq!(Browser::default().get(&app, "/waits").await.body(), "first");
+    assert_eq!(Browser::default().get(&app, "/floods").await.body().len(), 64 << 20);
+}
+
+#[tokio::test]
+async fn devices_are_listed_as_json_and_named_in_a_form() {
+    let list = async |replica: Replica, AuthUser(user): AuthUser| {
+        replica.sessions_of(&user).await.map(Json)
+    };
+    let end = async |replica: Replica, Form(form): Form<BTreeMap<String, SessionHandle>>| {
+        replica.end_one("ada", form["device"]).await.map(Json)
+    };
+    let replica = Replica::local().await.unwrap();
+    let app = Router::new().route("/", get(list).post(end)).layer(SessionLayer::new(&replica));
+    let mut ada = Browser::signed_in(&replica, "ada").await.unwrap();
+    let json = ada.get(&app, "/").await.into_body();
+    let devices: Vec<SessionSummary> = serde_json::from_str(&json).unwrap();
+    assert_eq!(devices, replica.sessions_of("ada").await.unwrap());
+    assert!(
+        json.starts_with(&format!(r#"[{{"handle":"{}","created":"2"#, devices[0].handle)),
+        "{json}"
+    );
+    assert_eq!(ada.post(&app, "/", Form([("device", "wrong")])).await.status(), 422);
+    assert_eq!(ada.post(&app, "/", Form([("device", devices[0].handle)])).await.body(), "true");
 }

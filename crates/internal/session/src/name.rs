@@ -86,6 +86,15 @@ impl UserName {
     }
 }
 
+/// So `&user` is accepted wherever a `&str` is.
+impl std::ops::Deref for UserName {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
 impl TryFrom<SmolStr> for UserName {
     type Error = NameError;
 

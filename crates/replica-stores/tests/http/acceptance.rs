@@ -46,7 +46,8 @@ async fn a_session_begins_with_its_first_entry() {
 async fn unknown_and_malformed_ids_are_replaced() {
     for cookie in ["AAAAAAAAAAAAAAAAAAAAAA", "nonsense"] {
         let (app, _) = start().await;
-        let mut browser = Browser { cookies: [("id".to_owned(), cookie.to_owned())].into() };
+        let mut browser = Browser::default();
+        browser.cookies.insert("id".to_owned(), cookie.to_owned());
         ok(&mut browser, &app, "/set?name=a&value=1").await;
         assert_ne!(browser.cookies["id"], cookie);
         assert_eq!(ok(&mut browser, &app, "/get?name=a").await, "1");

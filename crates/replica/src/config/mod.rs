@@ -234,11 +234,12 @@ impl Config {
 
     #[cfg(feature = "local")]
     fn local_defaults(members: &BTreeMap<String, SocketAddr>) -> Text {
+        let ip = members.values().next().map_or([127, 0, 0, 1].into(), SocketAddr::ip);
         let ack = if members.len() == 1 { "local" } else { "one" };
         let members: Vec<String> =
             members.iter().map(|(name, address)| format!("{name} = \"{address}\"")).collect();
         let text = format!(
-            "node = {{ listen = \"127.0.0.1:0\", drain_grace = \"0s\" }}\n\
+            "node = {{ listen = \"{ip}:0\", drain_grace = \"0s\" }}\n\
              cluster = {{ name = \"local\", members = {{ {} }} }}\n\
              replication = {{ ack = \"{ack}\" }}\n\
              session = {{ cookie = {{ secure = false }} }}",

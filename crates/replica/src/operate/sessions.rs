@@ -173,8 +173,7 @@ impl Replica {
 
     fn application_in(&self, namespace: Option<&str>) -> Result<Self, String> {
         let Some(name) = namespace else { return Ok(self.clone()) };
-        Namespace::new(name)?;
-        Ok(self.namespace(name))
+        Ok(self.with_namespace(Namespace::parse(name)?))
     }
 
     /// Like `end_one` or `end_all`, and both with their acknowledgements.

@@ -2,7 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, EndReason, VersionToken, VersionVector};
+use session::reserved::LABEL;
+use session::{
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EndReason, VersionToken, VersionVector,
+};
 
 use super::Replica;
 use crate::error::{OpenError, RefreshError, Result};
@@ -62,8 +65,8 @@ impl Replica {
         let key = self.repository.generate_id(Some(&user)).key();
         let label = Json::encode(&label.to_owned()).expect("a string encodes as JSON");
         let planned = NewRefreshToken::new(key, validity, Lifetime::default());
-        let (token, _) =
-            self.repository.store_refresh_token(planned, &user, Some(label.into()), None).await?;
+        let label = Edit::SetRegister(AttributeName::from_static(LABEL), label.into());
+        let (token, _) = self.repository.store_refresh_token(planned, &user, vec![label]).await?;
         Ok(token)
     }
 
@@ -165,6 +168,6 @@ impl Replica {
     /// ```
     #[must_use]
     pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
-        self.shared.keys.read().derive(&self.repository.application.namespace.qualify(purpose))
+        self.shared.keys.read().derive(&self.repository.namespace.qualify(purpose))
     }
 }

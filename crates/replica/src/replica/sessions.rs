@@ -92,7 +92,14 @@ impl Replica {
     /// that they hold.
     #[must_use]
     pub fn events(&self) -> SessionEvents {
-        SessionEvents::new(&self.repository)
+        SessionEvents::new(&self.repository, Some(self.repository.namespace.clone()))
+    }
+
+    /// Like [`events`](Self::events), for all namespaces and tenants.
+    /// [`SessionEvent::namespace`](crate::SessionEvent::namespace) tells them apart.
+    #[must_use]
+    pub fn all_events(&self) -> SessionEvents {
+        SessionEvents::new(&self.repository, None)
     }
 
     /// Returns a handle to this node for another application, with its own sessions, users, events
@@ -130,15 +137,52 @@ impl Replica {
     #[must_use]
     pub fn namespace(&self, name: &str) -> Self {
         let namespace = Namespace::new(name).unwrap_or_else(|why| panic!("{why}"));
-        // Configured names contain no dot, so no two applications share a name.
-        let cookie =
-            self.shared.config.session().cookie.renamed(|cookie| format!("{cookie}.{name}"));
-        Self::of_application(self.shared.clone(), namespace, cookie)
+        let application = self.shared.applications.get(namespace.clone());
+        Self::of_namespace(self.shared.clone(), application, namespace)
+    }
+
+    /// Returns a handle to this node for one tenant of this application, such as a customer with a
+    /// host of its own. A tenant has a [namespace](Self::namespace) that equals no fixed one.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// let acme = replica.tenant("acme.example.com")?;
+    /// # replica::testing::Browser::signed_in(&acme, "7").await?;
+    /// assert_eq!(replica.tenant("other.example.com")?.end_all("7").await?.ended, 0);
+    /// assert_eq!(acme.end_all("7").await?.ended, 1);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// `SessionLayer::per_tenant` calls this for each request. The node keeps nothing for a tenant
+    /// but its sessions. The name may have any length, and its case matters. Tenants do not nest.
+    ///
+    /// # Errors
+    /// [`OpenError::NoTenant`] if the name is empty, or has other characters than a host with a
+    /// port can have: letters, digits and `-_.:[]`.
+    pub fn tenant(&self, name: &str) -> Result<Self, OpenError> {
+        Ok(self.with_namespace(self.repository.application.namespace.of_tenant(name)?))
+    }
+
+    /// A handle that keeps nothing in the node.
+    pub(crate) fn with_namespace(&self, namespace: Namespace) -> Self {
+        Self::of_namespace(self.shared.clone(), self.repository.application.clone(), namespace)
+    }
+
+    /// The name of this handle's namespace, as in [events](crate::SessionEvent::namespace); empty
+    /// without one.
+    ///
+    /// For a tenant it is `+` and the tenant's name. It is `++` and a digest instead if that name
+    /// has more than 31 bytes or one of `:[]`, or if the application has a namespace itself.
+    #[must_use]
+    pub fn namespace_name(&self) -> &str {
+        self.repository.namespace.name()
     }
 
     /// The names and attributes of this application's cookies.
     #[must_use]
     pub fn cookie(&self) -> &CookieSection {
-        &self.repository.application.cookie
+        &self.repository.cookie
     }
 }

@@ -30,7 +30,7 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// The list has the live sessions on all nodes, latest first, at most 1,000.
+    /// The list has the live sessions on all nodes, the latest login first, at most 1,000.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes, or
@@ -38,7 +38,9 @@ impl Replica {
     /// sessions answers.
     pub async fn sessions_of(&self, user: &str) -> Result<Vec<SessionSummary>> {
         let sessions = self.repository.list(self.repository.user_name(user)?.key()).await?;
-        Ok(sessions.into_iter().map(SessionSummary::from).collect())
+        let mut devices: Vec<_> = sessions.into_iter().map(SessionSummary::from).collect();
+        devices.sort_by_key(|device| std::cmp::Reverse(device.created));
+        Ok(devices)
     }
 
     /// Signs a user out on all devices, including those that "stay signed in". Call it when you

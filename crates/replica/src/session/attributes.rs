@@ -109,7 +109,7 @@ impl Session {
         elements
     }
 
-    fn elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
+    pub(super) fn elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
         match self.working().data.content(name) {
             AttributeValue::Absent => Ok(Vec::new()),
             AttributeValue::Set(set) => Ok(set.iter().cloned().collect()),
@@ -166,7 +166,8 @@ impl Session {
     ///
     /// After such a conflict, the commit fails with
     /// [`EditError::Changed`](crate::EditError::Changed), HTTP 409, and none of this request's
-    /// edits take effect. [`update`](Self::update) tries again instead.
+    /// edits take effect, nor its [`sign_in`](Self::sign_in) or [`renew`](Self::renew). A
+    /// [`sign_out`](Self::sign_out) always holds. [`update`](Self::update) tries again instead.
     ///
     /// # Errors
     /// As for [`get`](Self::get) and [`set`](Self::set).
@@ -203,19 +204,18 @@ impl Session {
         self.edit(Edit::Remove(key.into_name()))
     }
 
-    /// Returns the value of a register and removes it, as for a message that is shown once. Without
-    /// a value, nothing is written.
+    /// Returns the value of a register and removes it. Without a value, nothing is written.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let replica = replica::Replica::local().await?;
     /// # let session = replica.new_session();
-    /// const MESSAGE: replica::Register<String> = replica::Register::new("message");
+    /// const DRAFT: replica::Register<String> = replica::Register::new("draft");
     ///
-    /// session.set(MESSAGE, "Saved.")?; // before a redirect
-    /// assert_eq!(session.take(MESSAGE)?.as_deref(), Some("Saved.")); // on the next page
-    /// assert_eq!(session.take(MESSAGE)?, None);
+    /// session.set(DRAFT, "Dear Ada")?; // before a redirect
+    /// assert_eq!(session.take(DRAFT)?.as_deref(), Some("Dear Ada")); // on the next page
+    /// assert_eq!(session.take(DRAFT)?, None);
     /// # Ok(()) }
     /// ```
     ///
@@ -305,7 +305,7 @@ impl Session {
         Ok(self.working().edit(Edit::SetRegister(name, value))?)
     }
 
-    fn edit(&self, edit: Edit) -> Result<()> {
+    pub(super) fn edit(&self, edit: Edit) -> Result<()> {
         if reserved::READ_ONLY.contains(&edit.name().as_str()) {
             return Err(WriteError::Reserved.into());
         }
@@ -336,14 +336,14 @@ fn encode<T, C: Codec<T>>(name: &AttributeName, value: impl IntoValue<T>) -> Res
     Ok(encoded.into())
 }
 
-fn decode<T, C: Codec<T>>(name: &AttributeName, value: &EncodedValue) -> Result<T> {
+pub(super) fn decode<T, C: Codec<T>>(name: &AttributeName, value: &EncodedValue) -> Result<T> {
     let decoded = C::decode(value.bytes())
         .map_err(|source| ReadError::Decode { name: name.clone(), source: Box::new(source) })?;
     Ok(decoded)
 }
 
 /// Encodes a value that is to be stored. If it could not be decoded, every later read would fail.
-fn encode_checked<T, C: Codec<T>>(
+pub(super) fn encode_checked<T, C: Codec<T>>(
     name: &AttributeName,
     value: impl IntoValue<T>,
 ) -> Result<EncodedValue> {

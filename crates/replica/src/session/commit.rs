@@ -51,6 +51,8 @@ impl Session {
             self.working().plan.changed_stamp = None;
         }
         let report = committed.map_err(|failure| self.note_cause(failure))?.unwrap_or_default();
+        #[cfg(feature = "testing")]
+        self.repository().driver.settle_for_test().await;
         let loaded = self.reload().await;
         let mut working = self.working();
         // A step that the handler has planned meanwhile was meant for the session that it saw, even
@@ -107,7 +109,7 @@ impl Session {
     ///
     /// # Errors
     /// As for [`update_if`](Self::update_if) and [`save`](Self::save), and [`CommitError::Gone`] if
-    /// the session has ended.
+    /// another request has ended the session.
     pub async fn update<T, C: Codec<T>>(
         &self,
         key: Register<T, C>,
@@ -115,7 +117,7 @@ impl Session {
     ) -> Result<AckReport> {
         let mut pause = UPDATE_PAUSE_MIN;
         loop {
-            let existed = self.exists();
+            let existed = self.exists() && !self.working().plan.step.signs_out();
             // Also loads the current value.
             self.save().await?;
             if existed && !self.exists() {

@@ -24,6 +24,9 @@ pub struct SessionEvent {
     /// True if this is a [refresh token](crate::RefreshToken), which begins and ends like a
     /// session.
     pub is_refresh_token: bool,
+    /// The [name](crate::Replica::namespace_name) of the session's namespace. `None` if the
+    /// reporting node never held the session.
+    pub namespace: Option<String>,
 }
 
 /// What happened to a session.
@@ -66,20 +69,20 @@ impl SessionEvent {
         format!("{}-{kind}", self.session)
     }
 
-    /// `None` if the session is known to belong to another namespace.
-    fn of(report: Report, own: &Namespace) -> Option<Self> {
+    fn of(report: Report) -> Self {
         match report {
-            Report::Changed(event) => Self::of_change(event, own),
-            Report::Lost { namespace, .. } if namespace != own.name() => None,
-            Report::Lost { key, .. } => {
-                let session = SessionHandle(key);
-                let kind = SessionEventKind::Lost;
-                Some(Self { session, kind, user: None, is_refresh_token: false })
-            }
+            Report::Changed(event) => Self::of_change(event),
+            Report::Lost { key, namespace } => Self {
+                session: SessionHandle(key),
+                kind: SessionEventKind::Lost,
+                user: None,
+                is_refresh_token: false,
+                namespace: Some(namespace),
+            },
         }
     }
 
-    fn of_change(event: protocol::SessionEvent, own: &Namespace) -> Option<Self> {
+    fn of_change(event: protocol::SessionEvent) -> Self {
         let kind = match event.change {
             protocol::SessionChange::Created => match &event.details {
                 Some(details) if details.is_renewal => SessionEventKind::Renewed,
@@ -93,13 +96,16 @@ impl SessionEvent {
         };
         let session = SessionHandle(event.key);
         let Some(details) = event.details else {
-            return Some(Self { session, kind, user: None, is_refresh_token: false });
+            return Self { session, kind, user: None, is_refresh_token: false, namespace: None };
         };
-        if Namespace::of(details.namespace.as_ref().map(EncodedValue::bytes)) != *own {
-            return None;
+        let namespace = Namespace::of(details.namespace.as_ref().map(EncodedValue::bytes));
+        Self {
+            session,
+            kind,
+            user: details.user.map(without_namespace),
+            is_refresh_token: details.is_refresh_token,
+            namespace: Some(namespace.name().to_owned()),
         }
-        let user = details.user.map(without_namespace);
-        Some(Self { session, kind, user, is_refresh_token: details.is_refresh_token })
     }
 }
 
@@ -107,12 +113,12 @@ impl SessionEvent {
 /// [`Replica::events`](crate::Replica::events).
 pub struct SessionEvents {
     reports: Receiver<Report>,
-    namespace: Namespace,
+    /// `None` for all.
+    namespace: Option<Namespace>,
 }
 
 impl SessionEvents {
-    pub(crate) fn new(repository: &Repository) -> Self {
-        let namespace = repository.application.namespace.clone();
+    pub(crate) fn new(repository: &Repository, namespace: Option<Namespace>) -> Self {
         Self { reports: repository.driver.session_events(), namespace }
     }
 
@@ -123,10 +129,11 @@ impl SessionEvents {
     /// See the example of [`Replica::events`](crate::Replica::events).
     pub async fn next(&mut self) -> Option<SessionEvent> {
         loop {
-            let received = self.reports.recv().await;
-            match received.map(|report| SessionEvent::of(report, &self.namespace)) {
-                Ok(None) => {}
-                Ok(Some(event)) => return Some(event),
+            match self.reports.recv().await.map(SessionEvent::of) {
+                Ok(event) => match (&self.namespace, &event.namespace) {
+                    (Some(own), Some(other)) if own.name() != other => {}
+                    _ => return Some(event),
+                },
                 Err(RecvError::Lagged(missed)) => {
                     tracing::error!("{missed} session events were dropped: handle them faster");
                 }

@@ -15,7 +15,7 @@ impl Repository {
         if self.config.program() == Program::Application && is_marked(attributes) {
             return false;
         }
-        self.application.namespace.has(attributes)
+        self.namespace.has(attributes)
     }
 
     /// The mark that this node must add when it writes a session with these attributes.
@@ -28,7 +28,7 @@ impl Repository {
 
     /// The marks in the first commit of a new session or refresh token.
     pub(super) fn origin_marks(&self) -> Vec<Edit> {
-        let mut marks = Vec::from_iter(self.application.namespace.mark());
+        let mut marks = Vec::from_iter(self.namespace.mark());
         marks.extend(self.missing_example_mark(&AttributeMap::default()));
         marks
     }

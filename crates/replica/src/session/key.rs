@@ -210,8 +210,8 @@ impl IntoValue<String> for &str {
     }
 }
 
-/// A [`Register`], a [`Counter`] or a [`Set`]: [`Session::remove`](crate::Session::remove) takes
-/// any of them.
+/// A [`Register`], a [`Counter`], a [`Set`] or [`Messages`]:
+/// [`Session::remove`](crate::Session::remove) takes any of them.
 ///
 /// ```
 /// use replica::{Counter, Key};
@@ -219,7 +219,7 @@ impl IntoValue<String> for &str {
 /// assert_eq!(Counter::new("visits").into_name().as_str(), "visits");
 /// ```
 ///
-/// You need this trait only to read the name of a key, or to write a function for all three kinds.
+/// You need this trait only to read the name of a key, or to write a function for all kinds.
 /// Other types cannot implement it.
 pub trait Key: sealed::Sealed {
     /// The name of the attribute.
@@ -232,6 +232,7 @@ mod sealed {
     pub trait Sealed {}
     impl<T, C> Sealed for super::Register<T, C> {}
     impl<T, C> Sealed for super::Set<T, C> {}
+    impl<T, C> Sealed for super::Messages<T, C> {}
     impl Sealed for super::Counter {}
 }
 
@@ -388,6 +389,40 @@ key! {
     /// JSON the order of a map does not matter, but that of a list does: inside of an element, use
     /// a `BTreeSet` and not a `HashSet`.
     Set<T, C>
+}
+
+key! {
+    /// Names a list of values that wait for the next page, such as "Your address is saved."
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # let session = replica.new_session();
+    /// use replica::Messages;
+    ///
+    /// const NOTICES: Messages<String> = Messages::new("notices");
+    ///
+    /// // Before a redirect:
+    /// session.push(NOTICES, "Saved.")?;
+    /// session.push(NOTICES, "A mail is on its way.")?;
+    ///
+    /// // On the next page:
+    /// assert_eq!(session.take_all(NOTICES)?, ["Saved.", "A mail is on its way."]);
+    /// assert!(session.take_all(NOTICES)?.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The values keep their order, and may repeat. The list holds the latest
+    /// [`MESSAGES_MAX`](crate::limits::MESSAGES_MAX) of them.
+    ///
+    /// # Parallel requests
+    ///
+    /// The values of all requests are kept, and a request removes only those that it has returned.
+    /// Two pages that load at the same time may both show a value.
+    Messages<T, C>
 }
 
 /// Names a number in a session to which requests add, such as a count of visits.

@@ -1,14 +1,19 @@
 //! A login from its first write to its last. A renewal and the first edit of a visitor take the same
 //! steps, because they create a session too.
 
+use std::pin::pin;
+
 use protocol::limits::EDITS_MAX;
-use protocol::{AckReport, CommitReceipt};
+use protocol::{AckReport, CommitReceipt, UserSession};
+use session::reserved::ENDED_BY;
 use session::{
-    EndReason, SessionHeader, SessionId, SessionKey, Timestamp, UserName, VersionVector,
+    AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Timestamp,
+    Tombstone, UserName, VersionVector,
 };
 
 use crate::cluster::driver::{Creation, millis};
 use crate::error::CommitError;
+use crate::limits::{FIRST_OWNER_WAIT, ROTATION_MS};
 use crate::session::Session;
 use crate::session::commit::RunningCommit;
 use crate::session::failure::Failure;
@@ -18,6 +23,16 @@ use crate::session::repository::{FailedCreation, Loaded, Repository, worst_repor
 use crate::session::successor::Successor;
 use crate::session::time::TimeLimit;
 use crate::session::working_copy::{NewSession, OldSession};
+
+/// The error of a sign-in that has succeeded, but leaves the browser to a later, parallel one.
+pub(super) const SUPERSEDED: CommitError = CommitError::Gone(Some(EndReason::Rotated));
+
+/// A new session that parallel requests of its client may yet supersede.
+struct Own<'v> {
+    key: SessionKey,
+    version: &'v VersionVector,
+    created: Timestamp,
+}
 
 /// A new session whose id the client may learn.
 struct Created {
@@ -69,6 +84,9 @@ impl Repository {
         if new.would_displace_login {
             return Err(CommitError::Gone(Some(EndReason::Rotated)).into());
         }
+        if let Some(old) = &new.old {
+            self.check_old_session(old, &new.step).await?;
+        }
         let id = new.promised_id.clone().unwrap_or_else(|| self.generate_id(new.user.as_ref()));
         let key = id.key();
         let successor = self.successor_to_replace(new).await;
@@ -85,18 +103,15 @@ impl Repository {
 
         let (header, mut receipt) = self.store_new_session(key, new, same_device).await?;
 
+        let own = Own { key, version: &receipt.version, created: header.created };
         if let Some(successor) = successor {
             self.end_successor(successor).await;
+            let rivals = self.parallel_sign_ins(new, &new.replaced_keys, &own).await;
+            self.keep_latest(rivals, &own).await?;
         }
         if let Some(old) = &new.old {
-            match self.end_old_session(old, &new.step, key, header.created).await {
-                Ok(report) => receipt.report = worst_report(receipt.report, report),
-                Err(failure) => {
-                    // The old session may have ended by a logout, which its copy must not outlive.
-                    let _ = self.end(key, receipt.version, EndReason::Rotated).await;
-                    return Err(failure);
-                }
-            }
+            let report = self.take_place_of(old, new, &own).await?;
+            receipt.report = worst_report(receipt.report, report);
         }
         if let Some((unknown, seen)) = self.unknown_to_replace(new) {
             let ended = self.end(unknown, seen, EndReason::Rotated).await;
@@ -120,7 +135,7 @@ impl Repository {
         let creation = self.creation(new, same_device);
         // The marks must be in the first commit.
         let mut edits = self.origin_marks();
-        edits.append(&mut new.marks);
+        edits.extend_from_slice(&new.marks);
         edits.append(&mut new.content);
         let resumes = matches!(new.step, SessionAction::Resume(_));
         if resumes {
@@ -177,50 +192,126 @@ impl Repository {
 
     // --- the sessions that it replaces ---
 
-    /// Ends the session in whose place `step` has `created` the session `own`. If the old session
-    /// has ended elsewhere, that is an error, unless `own` may outlive it.
+    /// Fails early if the end of `old` would fail. By then the new session may have displaced
+    /// another device.
+    async fn check_old_session(
+        &self,
+        old: &OldSession,
+        step: &SessionAction,
+    ) -> Result<(), Failure> {
+        if old.conditions.is_empty() && *step != SessionAction::Renew {
+            return Ok(());
+        }
+        if !old.is_available {
+            return Err(Failure::unavailable(None));
+        }
+        match self.load(old.key, None).await {
+            Ok(Loaded::Ended(tombstone)) => Err(old.error_after(tombstone.reason).into()),
+            // A copy that is behind the request proves nothing.
+            Ok(Loaded::Session { data, .. }) if data.version.covers_all(&old.context) => {
+                match data.failed_condition(&old.conditions) {
+                    Some(name) => Err(CommitError::from(EditError::Changed(name.clone())).into()),
+                    None => Ok(()),
+                }
+            }
+            Ok(Loaded::Session { .. } | Loaded::NotFound) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Ends the session `old`, in whose place `own` was created. If that fails, `own` ends instead.
+    async fn take_place_of(
+        &self,
+        old: &OldSession,
+        new: &NewSession,
+        own: &Own<'_>,
+    ) -> Result<AckReport, Failure> {
+        let failure = match self.end_old_session(old, &new.step).await {
+            Ok(Some(report)) => {
+                // Each owner may have ended its own copy for another sign-in.
+                if old.conditions.is_empty() && self.driver.owns(old.key) {
+                    let rivals = self.parallel_sign_ins(new, &[old.key], own).await;
+                    self.keep_latest(rivals, own).await?;
+                }
+                return Ok(report);
+            }
+            Ok(None) if !old.is_available => return Ok(AckReport::default()),
+            Ok(None) => match self.load(old.key, None).await {
+                Ok(Loaded::Ended(Tombstone { reason: EndReason::Rotated, .. }))
+                    if old.conditions.is_empty() && new.step.is_sign_in() =>
+                {
+                    let rivals = self.parallel_sign_ins(new, &[old.key], own).await;
+                    // The successor of a signed-in session may have been signed out. A copy of the
+                    // old one must not outlive that.
+                    if old.user.is_none() || rivals.iter().any(|rival| !rival.is_renewal()) {
+                        self.keep_latest(rivals, own).await?;
+                        return Ok(AckReport::default());
+                    }
+                    CommitError::Gone(None).into()
+                }
+                Ok(Loaded::Ended(tombstone)) => old.error_after(tombstone.reason).into(),
+                // The first owner knows of an end that has yet to arrive here.
+                Ok(Loaded::Session { .. }) => old.error_after(EndReason::Rotated).into(),
+                Ok(Loaded::NotFound) | Err(_) => CommitError::Gone(None).into(),
+            },
+            Err(failure) => failure,
+        };
+        // The old session may have ended by a logout, which its copy must not outlive.
+        let _ = self.end(own.key, own.version.clone(), EndReason::Rotated).await;
+        Err(failure)
+    }
+
+    /// `None` if it has already ended. The first owner decides between renewals, and on conditions.
+    /// A plain sign-in does not wait for it, because parallel ones all succeed.
     async fn end_old_session(
         &self,
         old: &OldSession,
         step: &SessionAction,
-        own: SessionKey,
-        created: Timestamp,
-    ) -> Result<AckReport, Failure> {
-        if let Some(report) = self.end(old.key, old.context.clone(), EndReason::Rotated).await? {
-            return Ok(report);
+    ) -> Result<Option<AckReport>, Failure> {
+        let end =
+            |conditions| self.end_if(old.key, old.context.clone(), EndReason::Rotated, conditions);
+        if !old.conditions.is_empty() || *step != SessionAction::Renew {
+            return end(old.conditions.clone()).await;
         }
-        if !old.is_available || self.joins_parallel_sign_in(old, step, own, created).await {
-            return Ok(AckReport::default());
+        // No session stores this name, so the condition only chooses the executor.
+        let name = AttributeName::from_static(ENDED_BY);
+        let always = Edit::CompareAndSet { name, value: Vec::new().into(), expected: None };
+        let mut at_first_owner = pin!(end(vec![always]));
+        match tokio::time::timeout(FIRST_OWNER_WAIT, &mut at_first_owner).await {
+            Ok(Ok(ended)) => Ok(ended),
+            Ok(Err(_)) => end(Vec::new()).await,
+            Err(_) => match end(Vec::new()).await? {
+                // The end that has come first may be that of this request.
+                None => at_first_owner.await,
+                ended => Ok(ended),
+            },
         }
-        Err(CommitError::Gone(None).into())
     }
 
-    /// The session `old` has ended during the step that created `own`. True if this is a sign-in
-    /// and a parallel one has replaced it, as at a double click. The earlier of the two then ends.
-    async fn joins_parallel_sign_in(
+    /// For a sign-in: the other sessions of its user that were just made from the `replaced` keys.
+    async fn parallel_sign_ins(
         &self,
-        old: &OldSession,
-        step: &SessionAction,
-        own: SessionKey,
-        created: Timestamp,
-    ) -> bool {
-        let SessionAction::SignIn { user, .. } = step else { return false };
-        let is_replaced = matches!(self.load(old.key, None).await,
-            Ok(Loaded::Ended(tombstone)) if tombstone.reason == EndReason::Rotated);
-        if !is_replaced {
-            return false;
+        new: &NewSession,
+        replaced: &[SessionKey],
+        own: &Own<'_>,
+    ) -> Vec<Successor> {
+        let SessionAction::SignIn { user, .. } = &new.step else { return Vec::new() };
+        let earliest = own.created.hlc.time().minus(ROTATION_MS);
+        let is_rival = |other: &UserSession| other.key != own.key && other.last_access >= earliest;
+        // Without the list, the user has one session more until it expires.
+        self.find_successors(user.key(), replaced, is_rival).await.unwrap_or_default()
+    }
+
+    /// The latest of parallel sign-ins ends the others. They fail, so that their cookies cannot
+    /// replace its own.
+    async fn keep_latest(&self, rivals: Vec<Successor>, own: &Own<'_>) -> Result<(), Failure> {
+        if rivals.iter().any(|rival| !rival.is_renewal() && rival.created() > own.created) {
+            self.end_later(own.key, own.version.clone());
+            return Err(SUPERSEDED.into());
         }
-        match self.find_successor(user.key(), &[old.key], Some(own)).await {
-            Ok(Some(other)) if !other.is_renewal() => {
-                if other.created() < created {
-                    self.end_successor(other).await;
-                }
-                true
-            }
-            // The successor of a signed-in session may have been signed out. A copy of the old one
-            // must not outlive that.
-            Ok(_) | Err(_) => old.user.is_none(),
+        for rival in rivals {
+            self.end_successor(rival).await;
         }
+        Ok(())
     }
 
     /// For a sign-in with a replaced id: the session of the same user that was made from that id.
@@ -229,8 +320,8 @@ impl Repository {
         if new.old.is_some() {
             return None;
         }
-        // Without the list, the user has one session more until it expires.
-        self.find_successor(user.key(), &new.replaced_keys, None).await.ok()?
+        let found = self.find_successors(user.key(), &new.replaced_keys, |_| true).await;
+        found.ok()?.into_iter().next()
     }
 
     /// The session that a login replaces, if no node knows it although it may live. One that a

@@ -18,7 +18,9 @@ mod form_key;
 mod found;
 pub(crate) mod key;
 mod login;
+mod login_time;
 mod logout;
+mod messages;
 pub(crate) mod namespace;
 mod new_id;
 mod open;
@@ -98,9 +100,10 @@ use crate::session::working_copy::WorkingCopy;
 /// | keep one value in a [`Register`](crate::Register) | [`get`](Self::get), [`set`](Self::set), [`take`](Self::take), [`update`](Self::update) |
 /// | count with a [`Counter`](crate::Counter) | [`count`](Self::count), [`add`](Self::add), [`reset`](Self::reset) |
 /// | collect values in a [`Set`](crate::Set) | [`items`](Self::items), [`contains`](Self::contains), [`insert`](Self::insert), [`withdraw`](Self::withdraw) |
+/// | leave [`Messages`](crate::Messages) for the next page | [`push`](Self::push), [`take_all`](Self::take_all) |
 /// | delete any attribute | [`remove`](Self::remove) |
 /// | sign in and out | [`sign_in`](Self::sign_in), [`sign_in_with`](Self::sign_in_with), [`sign_out`](Self::sign_out), [`sign_out_others`](Self::sign_out_others) |
-/// | see who is signed in | [`user`](Self::user), [`require_user`](Self::require_user) |
+/// | see who is signed in | [`user`](Self::user), [`require_user`](Self::require_user), [`signed_in_at`](Self::signed_in_at) |
 /// | end logins when a password changes | [`SignIn::stamp`](crate::SignIn::stamp), [`check_stamp`](Self::check_stamp), [`change_stamp`](Self::change_stamp) |
 /// | store or drop the edits now | [`save`](Self::save), [`discard`](Self::discard) |
 ///
@@ -341,7 +344,7 @@ impl Session {
         self.working().found.ended()
     }
 
-    /// When the session was created; `None` if it does not [exist](Self::exists).
+    /// When the session got its present id; `None` if it does not [exist](Self::exists).
     #[must_use]
     pub fn created(&self) -> Option<SystemTime> {
         let working = self.working();

@@ -1,16 +1,20 @@
 //! Namespaces: several applications share the nodes, and none sees the sessions of another.
 //!
-//! A session stores its namespace in a register, and its user name is prefixed with the namespace.
+//! An application has a fixed namespace, and each of its tenants one that follows from the tenant's
+//! name. A session stores its namespace in a register, and its user name is prefixed with it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use session::reserved::NAMESPACE;
 use session::{AttributeMap, AttributeName, Edit, NameError, SessionKey, UserName};
+use sha2::{Digest as _, Sha256};
 
-use crate::config::CookieSection;
+use crate::error::OpenError;
 use crate::session::rotated_ids::RotatedIds;
 use crate::session::time::TimeLimit;
 
@@ -25,10 +29,16 @@ const _: () = assert!(USER_BYTES_MAX + NAME_BYTES_MAX + 2 <= session::USER_NAME_
 /// Delimits the namespace in a stored user name.
 const SEPARATOR: char = '\0';
 
-/// One of the applications whose sessions this process serves.
+/// Begins the namespace of a tenant, and no fixed one. The name of a cookie may contain it.
+const TENANT_MARK: &str = "+";
+
+/// Begins the namespace of a tenant that is stored as a digest.
+const DIGEST_MARK: &str = "++";
+
+/// One of the applications whose sessions this process serves. Its tenants share it, so that they
+/// take no memory between their requests.
 pub(crate) struct Application {
     pub(crate) namespace: Namespace,
-    pub(crate) cookie: CookieSection,
     /// Recently replaced session ids that requests still send.
     pub(crate) rotated: Mutex<RotatedIds>,
     /// Lost sessions that were reported.
@@ -44,12 +54,11 @@ pub(crate) struct Application {
 pub(crate) struct Applications(Mutex<BTreeMap<Namespace, Arc<Application>>>);
 
 impl Applications {
-    pub(crate) fn get(&self, namespace: Namespace, cookie: CookieSection) -> Arc<Application> {
+    pub(crate) fn get(&self, namespace: Namespace) -> Arc<Application> {
         let mut applications = self.0.lock();
         let new = |namespace| {
             Arc::new(Application {
                 namespace,
-                cookie,
                 rotated: Mutex::default(),
                 lost: Mutex::default(),
                 reported_limits: Mutex::default(),
@@ -66,13 +75,40 @@ pub(crate) struct Namespace(String);
 
 impl Namespace {
     pub(crate) fn new(name: &str) -> Result<Self, String> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-        if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        if name.len() <= NAME_BYTES_MAX && is_made_of(name, b"-_") {
             return Ok(Self(name.to_owned()));
         }
         Err(format!(
             "{name:?} is not a valid namespace: use 1 to 32 letters, digits, hyphens and underscores"
         ))
+    }
+
+    /// The namespace of a tenant of this application. It is stored, so it must not change.
+    pub(crate) fn of_tenant(&self, tenant: &str) -> Result<Self, OpenError> {
+        if !is_made_of(tenant, b"-_.:[]") {
+            return Err(OpenError::NoTenant);
+        }
+        if self.0.is_empty() && tenant.len() < NAME_BYTES_MAX && is_made_of(tenant, b"-_.") {
+            return Ok(Self(format!("{TENANT_MARK}{tenant}")));
+        }
+        let digest = Sha256::digest(format!("{}{TENANT_MARK}{tenant}", self.0));
+        let mut name = format!("{DIGEST_MARK}{}", URL_SAFE_NO_PAD.encode(digest));
+        // 180 bits are left.
+        name.truncate(NAME_BYTES_MAX);
+        Ok(Self(name))
+    }
+
+    /// Reads what an operator has typed: the name of any namespace, or `FIXED+TENANT`.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if let Some(digest) = text.strip_prefix(DIGEST_MARK)
+            && text.len() == NAME_BYTES_MAX
+            && is_made_of(digest, b"-_")
+        {
+            return Ok(Self(text.to_owned()));
+        }
+        let Some((fixed, tenant)) = text.split_once(TENANT_MARK) else { return Self::new(text) };
+        let fixed = if fixed.is_empty() { Self::default() } else { Self::new(fixed)? };
+        fixed.of_tenant(tenant).map_err(|error| error.to_string())
     }
 
     /// The name under which nodes store a user.
@@ -112,6 +148,12 @@ impl Namespace {
     }
 }
 
+/// True if the text is not empty, and has only letters, digits and these `others`.
+fn is_made_of(text: &str, others: &[u8]) -> bool {
+    !text.is_empty()
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
+}
+
 /// The user as the application knows it.
 pub(crate) fn without_namespace(stored: UserName) -> UserName {
     let rest = stored.as_str().strip_prefix(SEPARATOR);
@@ -138,6 +180,34 @@ mod tests {
         for namespace in &namespaces {
             assert!(namespace.user("").is_err());
         }
+    }
+
+    #[test]
+    fn each_tenant_has_a_namespace_of_its_own_that_fits_and_never_changes() {
+        let applications = [Namespace::default(), Namespace::new("admin").unwrap()];
+        let mut names = BTreeSet::from(applications.clone());
+        let long = ["x".repeat(31), "x".repeat(32), "x".repeat(5_000), "x".repeat(5_001)];
+        for application in &applications {
+            for tenant in long.iter().map(String::as_str).chain(["admin", "Admin", "[::1]:80"]) {
+                let namespace = application.of_tenant(tenant).unwrap();
+                assert!(
+                    namespace.0.len() <= NAME_BYTES_MAX && Namespace::new(&namespace.0).is_err()
+                );
+                for typed in [&namespace.0, &format!("{}+{tenant}", application.0)] {
+                    assert_eq!(Namespace::parse(typed).as_ref(), Ok(&namespace));
+                }
+                assert!(names.insert(namespace), "{application:?} {tenant}");
+            }
+            for wrong in ["", "+a", "a b", "a;b", "a\0b", "ä", "a~login"] {
+                assert_eq!(application.of_tenant(wrong), Err(OpenError::NoTenant));
+            }
+        }
+        assert_eq!(applications[0].of_tenant("acme.example").unwrap().0, "+acme.example");
+        // printf admin+acme | openssl sha256 -binary | basenc --base64url
+        assert_eq!(
+            applications[1].of_tenant("acme").unwrap().0,
+            "++Hs0ZrQlvfiz-oevheMWgC2NzQDJ-9K"
+        );
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) struct Plan {
     pub(crate) step: SessionAction,
     /// In the order in which the request has made them.
     pub(super) edits: Vec<Edit>,
+    /// Conditional edits that a sign-in or a sign-out has dropped. A sign-in still depends on them.
+    dropped_conditions: Vec<Edit>,
     /// The timeouts of the next session that this request creates.
     pub(super) lifetime: Lifetime,
     /// The id of that session, generated early because a form or a refresh token depends on it. The
@@ -99,7 +101,7 @@ impl Plan {
 
     pub(super) fn sign_in(&mut self, user: UserName, attributes: Attributes, lifetime: Lifetime) {
         if attributes == Attributes::Clear {
-            self.edits.clear();
+            self.drop_edits();
         }
         // A second sign-in does not bring back what the first has left behind.
         let starts_empty = attributes == Attributes::Clear
@@ -127,12 +129,32 @@ impl Plan {
     }
 
     pub(super) fn sign_out(&mut self) {
+        self.drop_edits();
         self.step = SessionAction::SignOut;
-        self.edits.clear();
         self.lifetime = Lifetime::default();
         self.promised_id = None;
         self.refresh_token = None;
         self.changed_stamp = None;
+    }
+
+    fn drop_edits(&mut self) {
+        self.dropped_conditions = self.conditions();
+        self.edits.clear();
+    }
+
+    /// The conditional edits that were made from the attributes of the present session.
+    pub(super) fn conditions(&self) -> Vec<Edit> {
+        let mut conditions = self.dropped_conditions.clone();
+        if !self.step.drops_attributes() {
+            conditions.extend(self.edits.iter().filter(|edit| edit.is_conditional()).cloned());
+        }
+        conditions
+    }
+
+    /// The step is complete or given up, and the session that follows is to be kept.
+    pub(super) fn finish_step(&mut self) {
+        self.step = SessionAction::Keep;
+        self.dropped_conditions.clear();
     }
 
     /// The reason with which a sign-out ends the session and its refresh token.
@@ -199,7 +221,7 @@ impl Plan {
         if failed.signs_out() {
             self.sign_out();
         } else {
-            self.step = SessionAction::Keep;
+            self.finish_step();
         }
     }
 }
@@ -208,6 +230,10 @@ impl SessionAction {
     /// True if a session with another id takes the place of the present session.
     pub(super) const fn replaces_session(&self) -> bool {
         matches!(self, Self::SignIn { .. } | Self::Resume(_) | Self::Renew)
+    }
+
+    pub(super) const fn is_sign_in(&self) -> bool {
+        matches!(self, Self::SignIn { .. })
     }
 
     pub(crate) fn signs_out(&self) -> bool {

@@ -10,9 +10,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{AckReport, EndOrigin, UnavailableReason};
 use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN, REFRESH_TOKEN, STARTED_BY};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EncodedValue, EndReason,
-    RefreshSecret, RefreshVerdict, Session as Data, SessionHeader, SessionId, SessionKey,
-    StoredRefreshToken, Time, UserName, VersionToken, VersionVector, purge_after,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, RefreshSecret,
+    RefreshVerdict, Session as Data, SessionHeader, SessionId, SessionKey, StoredRefreshToken,
+    Time, UserName, VersionToken, VersionVector, purge_after,
 };
 
 use crate::cluster::driver::{Creation, END_ORIGIN, millis};
@@ -177,6 +177,7 @@ pub(crate) struct Exchanged {
     pub(crate) id: SessionId,
     pub(crate) lifetime: Lifetime,
     pub(crate) stamp: Option<StampDigest>,
+    pub(crate) signed_in: Option<Time>,
     /// The session that the token started before, if it is another one.
     pub(crate) earlier: Option<SessionId>,
     /// The header of the token itself.
@@ -222,12 +223,12 @@ fn exchanged_at(data: &Data) -> Time {
 }
 
 impl Repository {
+    /// The `edits` set what the sessions of this token inherit, such as their label.
     pub(crate) async fn store_refresh_token(
         &self,
         NewRefreshToken { key, secret, stored, validity }: NewRefreshToken,
         user: &UserName,
-        label: Option<EncodedValue>,
-        stamp: Option<StampDigest>,
+        mut edits: Vec<Edit>,
     ) -> Result<(RefreshToken, SessionHeader)> {
         let (idle_ms, absolute_ms) = match validity {
             Validity::Fixed(time) => {
@@ -238,10 +239,7 @@ impl Repository {
                 (self.clamp_ms(pause, TimeLimit::RollingPause), session::ROLLING_LIFE_MS)
             }
         };
-        let mut edits = vec![Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into())];
-        let label_name = AttributeName::from_static(LABEL);
-        edits.extend(label.map(|label| Edit::SetRegister(label_name, label)));
-        edits.extend(stamp.map(StampDigest::to_edit));
+        edits.push(Edit::SetRegister(TOKEN_ATTRIBUTE, stored.encode().into()));
         edits.extend(self.origin_marks());
         let creation = Creation {
             user: Some(user.clone()),
@@ -341,10 +339,11 @@ impl Repository {
             let token = RefreshToken { secret, version_token, ..token };
             let label = data.attributes.register(LABEL).and_then(|label| Json::decode(label).ok());
             let stamp = StampDigest::stored_in(&data);
+            let signed_in = data.recorded_sign_in();
             let header = data.header;
             let expires = system_time(last_access.plus(header.idle_ms).min(header.hard_deadline));
             let refreshed = Refreshed { user, token, label, expires };
-            return Ok(Exchanged { refreshed, id, lifetime, stamp, earlier, header });
+            return Ok(Exchanged { refreshed, id, lifetime, stamp, signed_in, earlier, header });
         }
         Err(Failure::unavailable(Some(UnavailableReason::Overloaded)).into())
     }

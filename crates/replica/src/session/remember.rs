@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use protocol::TouchedCopy;
-use session::reserved::{LABEL, PROLONGS_REFRESH_TOKEN};
-use session::{Edit, EncodedValue, EndReason, SessionKey, UserName, VersionVector};
+use session::reserved::{LABEL, MADE_FROM, PROLONGS_REFRESH_TOKEN, SIGNED_IN, STAMP};
+use session::{Edit, EndReason, SessionKey, UserName, VersionVector};
 
 use crate::session::Session;
 use crate::session::failure::Failure;
@@ -15,7 +15,6 @@ use crate::session::refresh_token::{
     mark_as_prolonging, stored_refresh_token,
 };
 use crate::session::repository::Loaded;
-use crate::session::stamp::StampDigest;
 use crate::session::time::Lifetime;
 use crate::session::working_copy::NewSession;
 
@@ -105,15 +104,29 @@ impl Session {
         let repository = self.repository();
         let Some(planned) = self.working().plan.refresh_token.take() else { return };
         let Some(user) = &new.user else { return };
-        let label = self.working().data.attributes.register(LABEL).map(EncodedValue::from);
-        let stamp = StampDigest::stored_in(&self.working().data);
-        match Box::pin(repository.store_refresh_token(planned, user, label, stamp)).await {
+        let mut inherited = self.working().data.to_edits();
+        inherited.retain(|edit| [LABEL, STAMP, SIGNED_IN].contains(&edit.name().as_str()));
+        // It must not displace a device if a parallel sign-in has just replaced its session.
+        inherited
+            .extend(new.marks.iter().filter(|mark| mark.name().as_str() == MADE_FROM).cloned());
+        match Box::pin(repository.store_refresh_token(planned, user, inherited)).await {
+            // The request that has ended the session could not end this token yet.
+            Ok((token, _)) if self.has_ended_here().await => {
+                drop(repository.end_refresh_token(&token, EndReason::Rotated));
+            }
             Ok((token, header)) => {
                 let expires = cookie_expiry(&header, header.created.hlc.time());
                 self.working().refresh_cookie.change = CookieChange::Set((token, expires));
             }
             Err(error) => tracing::warn!("a visitor will not stay signed in: {error}"),
         }
+    }
+
+    /// True if this node knows, without asking another, that the session has ended.
+    async fn has_ended_here(&self) -> bool {
+        let driver = &self.repository().driver;
+        let Some(key) = self.working().found.key() else { return false };
+        driver.owns(key) && driver.tombstone(key).await.is_some()
     }
 
     /// A use of the session has been recorded. Records it for a rolling refresh token too. `copy` is

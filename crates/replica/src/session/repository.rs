@@ -13,13 +13,13 @@ use session::{
 };
 
 use crate::cluster::driver::{Creation, Driver, Report};
-use crate::config::Config;
+use crate::config::{Config, CookieSection};
 use crate::error::{CommitError, OpenError};
-use crate::limits::LOST_MAX;
+use crate::limits::{LOST_MAX, ROTATION_MS, SUPERSEDED_WAIT};
 use crate::read_mostly::ReadMostly;
 use crate::runtime::Spawner;
 use crate::session::failure::Failure;
-use crate::session::namespace::Application;
+use crate::session::namespace::{Application, Namespace};
 
 /// All that a session needs of its node.
 pub(crate) struct Repository {
@@ -29,6 +29,9 @@ pub(crate) struct Repository {
     /// They sign version tokens and CSRF tokens.
     pub(crate) keys: Arc<ReadMostly<TokenKeys>>,
     pub(crate) application: Arc<Application>,
+    /// That of the application, or of one of its tenants.
+    pub(crate) namespace: Namespace,
+    pub(crate) cookie: CookieSection,
     /// Keeps the node running while a session is open.
     pub(crate) _node: Arc<dyn Send + Sync>,
 }
@@ -60,7 +63,7 @@ impl Repository {
 
     /// The name under which nodes store a user of this application.
     pub(crate) fn user_name(&self, name: &str) -> Result<UserName, NameError> {
-        self.application.namespace.user(name)
+        self.namespace.user(name)
     }
 
     // --- version tokens ---
@@ -147,14 +150,19 @@ impl Repository {
     /// True if a request that names this replaced session or refresh token may have started before
     /// its browser received the new one.
     pub(crate) fn is_recently_replaced(&self, key: SessionKey) -> bool {
-        self.application.rotated.lock().is_recent(key, self.driver.clock.now())
+        self.replaced_for_ms(key) < ROTATION_MS
+    }
+
+    /// The time since a request first named this replaced session or refresh token on this node.
+    pub(super) fn replaced_for_ms(&self, key: SessionKey) -> u64 {
+        self.application.rotated.lock().age_ms(key, self.driver.clock.now())
     }
 
     /// Reports once that a session is lost. Its client may ask for it again and again.
     pub(crate) fn report_lost(&self, key: SessionKey) {
         let mut lost = self.application.lost.lock();
         if lost.len() < LOST_MAX && lost.insert(key) {
-            let namespace = self.application.namespace.name().to_owned();
+            let namespace = self.namespace.name().to_owned();
             self.driver.report(Report::Lost { key, namespace });
         }
     }
@@ -230,7 +238,21 @@ impl Repository {
         context: VersionVector,
         reason: EndReason,
     ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
-        let outcome = self.ask_all(key, Lifecycle::End(reason), context);
+        self.end_if(key, context, reason, Vec::new())
+    }
+
+    /// Like [`end`](Self::end), unless one of these conditional edits would fail. With a condition,
+    /// the first owner executes the end, so only one of several parallel ones succeeds.
+    pub(super) fn end_if(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        reason: EndReason,
+        conditions: Vec<Edit>,
+    ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
+        let lifecycle = Lifecycle::End(reason);
+        let commit = Commit { key, lifecycle, context, edits: conditions, level: Ack::All };
+        let outcome = self.driver.commit(commit);
         async {
             match into_receipt(outcome.await) {
                 Ok(receipt) => Ok(Some(receipt.report)),
@@ -243,6 +265,18 @@ impl Repository {
     /// Starts to end a session on all nodes, and does not wait for the result.
     pub(super) fn end_detached(&self, key: SessionKey, context: VersionVector, reason: EndReason) {
         drop(self.end(key, context, reason));
+    }
+
+    /// Ends the session of a sign-in that a parallel one has superseded, in case that one does not.
+    pub(super) fn end_later(&self, key: SessionKey, context: VersionVector) {
+        let driver = self.driver.clone();
+        let lifecycle = Lifecycle::End(EndReason::Rotated);
+        self.spawner.spawn(async move {
+            tokio::time::sleep(SUPERSEDED_WAIT).await;
+            driver
+                .commit(Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::All })
+                .await;
+        });
     }
 
     /// Ends a session without its visitor; `None` if it has already ended.

@@ -152,6 +152,7 @@ impl Session {
             working.plan.promised_id = Some(id);
             working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;
             working.set_stamp(*stamp).map_err(Error::from)?;
+            working.set_sign_in_time(exchanged.signed_in);
             if exchanged.header.is_rolling() {
                 working.edit(mark_as_prolonging()).map_err(Error::from)?;
             }

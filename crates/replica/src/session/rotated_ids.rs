@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 
 use session::{SessionKey, Time};
 
-use crate::limits::{ROTATED_IDS_MAX, ROTATION_MS};
+use crate::limits::ROTATED_IDS_MAX;
 
 /// Replaced ids that requests still sent, each with the time of the first such request.
 ///
@@ -17,11 +17,10 @@ pub(crate) struct RotatedIds {
 }
 
 impl RotatedIds {
-    /// True if a request with this replaced id may have started before its browser received the new
-    /// one.
-    pub(crate) fn is_recent(&mut self, key: SessionKey, now: Time) -> bool {
+    /// The time since the first request with this replaced id, which may be the present one.
+    pub(crate) fn age_ms(&mut self, key: SessionKey, now: Time) -> u64 {
         if let Some(first) = self.first.get(&key) {
-            return now.since(*first) < ROTATION_MS;
+            return now.since(*first);
         }
         if self.order.len() >= ROTATED_IDS_MAX
             && let Some(oldest) = self.order.pop_front()
@@ -30,7 +29,7 @@ impl RotatedIds {
         }
         self.first.insert(key, now);
         self.order.push_back(key);
-        true
+        0
     }
 }
 
@@ -39,13 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_recent_for_a_while_after_it_was_seen_first() {
+    fn the_age_of_an_id_counts_from_its_first_request() {
         let mut rotated = RotatedIds::default();
         let key = SessionKey([7; 16]);
-        assert!(rotated.is_recent(key, Time(1_000)));
-        assert!(rotated.is_recent(key, Time(999 + ROTATION_MS)));
-        assert!(!rotated.is_recent(key, Time(1_000 + ROTATION_MS)));
-        assert!(rotated.is_recent(SessionKey([8; 16]), Time(1_000 + ROTATION_MS)), "another one");
+        assert_eq!(rotated.age_ms(key, Time(1_000)), 0);
+        assert_eq!(rotated.age_ms(key, Time(1_500)), 500);
+        assert_eq!(rotated.age_ms(key, Time(61_000)), 60_000);
+        assert_eq!(rotated.age_ms(SessionKey([8; 16]), Time(61_000)), 0, "another one");
     }
 
     #[test]
@@ -54,7 +53,7 @@ mod tests {
         for number in 0..ROTATED_IDS_MAX + 1 {
             let mut key = [0; 16];
             key[..8].copy_from_slice(&(number as u64).to_be_bytes());
-            rotated.is_recent(SessionKey(key), Time(0));
+            rotated.age_ms(SessionKey(key), Time(0));
         }
         assert_eq!((rotated.first.len(), rotated.order.len()), (ROTATED_IDS_MAX, ROTATED_IDS_MAX));
         assert!(!rotated.first.contains_key(&SessionKey([0; 16])));

@@ -226,7 +226,9 @@ impl Session {
     /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
     /// The same holds if the response has an error status (see `SessionLayer`). But if another
     /// sign-in has replaced it, as after a double click, this one succeeds, and replaces the
-    /// session that the other one gave the same user.
+    /// session that the other one gave the same user. Of two that run at the same time, only the
+    /// later keeps its session: `save` fails with `Gone` in the earlier, whose response otherwise
+    /// just lacks the cookies.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes.
@@ -273,6 +275,7 @@ impl Session {
         // If the session has room for only one of the two, the login needs its stamp more.
         let stamped = self.working().set_stamp(options.stamp);
         self.plan_refresh_token(&user, options.remember, lifetime);
+        self.working().set_sign_in_time(options.remember.map(|_| self.repository().now()));
         stamped?;
         if options.is_persistent {
             self.set_reserved(PERSISTENT, true)
@@ -311,7 +314,7 @@ impl Session {
     /// ```
     ///
     /// As with [`sign_in`](Self::sign_in), a session that ends elsewhere before the commit stays
-    /// ended.
+    /// ended. So of parallel renewals, one succeeds, and the others get 410.
     pub fn renew(&self) {
         self.working().renew();
     }

@@ -1,7 +1,8 @@
 //! The session that has replaced the one that a client still names, because a response is late or
 //! lost. The client never learns its id: a sign-in replaces it, and a sign-out may end it.
 
-use session::reserved::{self, LABEL, MADE_FROM, RENEWED};
+use protocol::UserSession;
+use session::reserved::{self, LABEL, REFRESH_TOKEN, RENEWED};
 use session::{Edit, EndReason, Session as Data, SessionKey, Timestamp, VersionVector};
 
 use crate::limits::{ROTATION_MS, SUCCESSOR_CANDIDATES_MAX};
@@ -38,44 +39,46 @@ impl Successor {
 }
 
 impl Repository {
-    /// Ends the session of the same user that has just been made from `key`, if it `is_meant`.
+    /// Ends the sessions of the same user that have just been made from `key`, if they `are_meant`.
     pub(crate) async fn sign_out_successor(
         &self,
         key: SessionKey,
-        is_meant: fn(&Successor) -> bool,
+        are_meant: fn(&Successor) -> bool,
     ) -> Result<(), Failure> {
         let earliest = self.now().minus(ROTATION_MS);
-        if let Some(found) = self.find_successor(key.any_user(), &[key], None).await?
-            && is_meant(&found)
-            && found.created().hlc.time() >= earliest
-        {
-            self.end(found.key, found.data.version, EndReason::Logout).await?;
+        let is_recent = |session: &UserSession| session.last_access >= earliest;
+        for found in self.find_successors(key.any_user(), &[key], is_recent).await? {
+            if are_meant(&found) && found.created().hlc.time() >= earliest {
+                self.end(found.key, found.data.version, EndReason::Logout).await?;
+            }
         }
         Ok(())
     }
 
-    /// The latest session of `user` that was made from one of the `replaced` keys.
-    pub(super) async fn find_successor(
+    /// The sessions of `user` that were made from one of the `replaced` keys, the latest first.
+    /// Only those that `may_be` one are read.
+    pub(super) async fn find_successors(
         &self,
         user: SessionKey,
         replaced: &[SessionKey],
-        except: Option<SessionKey>,
-    ) -> Result<Option<Successor>, Failure> {
+        may_be: impl Fn(&UserSession) -> bool,
+    ) -> Result<Vec<Successor>, Failure> {
+        let mut successors = Vec::new();
         if replaced.is_empty() {
-            return Ok(None);
+            return Ok(successors);
         }
-        let sessions =
+        let mut listed =
             self.list(user).await.map_err(|failure| Failure::unavailable(failure.cause))?;
-        let keys = sessions.into_iter().map(|session| session.key);
-        for key in keys.filter(|key| Some(*key) != except).take(SUCCESSOR_CANDIDATES_MAX) {
-            let Ok(Loaded::Session { data, .. }) = self.load(key, None).await else { continue };
-            let origins = data.attributes.register(MADE_FROM).unwrap_or_default();
-            let (origins, _) = origins.as_chunks();
-            if replaced.iter().any(|key| origins.contains(&key.0)) {
-                return Ok(Some(Successor { key, data: *data }));
+        listed.retain(may_be);
+        for UserSession { key, .. } in listed.into_iter().take(SUCCESSOR_CANDIDATES_MAX) {
+            if let Ok(Loaded::Session { data, .. }) = self.load(key, None).await
+                && data.attributes.register(REFRESH_TOKEN).is_none()
+                && data.origins().any(|origin| replaced.contains(&origin))
+            {
+                successors.push(Successor { key, data: *data });
             }
         }
-        Ok(None)
+        Ok(successors)
     }
 
     /// Ends a successor that a sign-in replaces, and its refresh token. Best effort: the sign-in

@@ -49,11 +49,9 @@ impl TimeLimit {
                 "the pause between two uses of a rolling refresh token",
                 "ask for at most that time",
             ),
-            Self::StoreExpiry => (
-                "the expiry of a session",
-                "ask for at most that time, and let each use renew it with \
-                 ReplicaStore::with_rolling_sessions",
-            ),
+            Self::StoreExpiry => {
+                ("the expiry of a session", "ask for at most that time, and let each use renew it")
+            }
         }
     }
 }

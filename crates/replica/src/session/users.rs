@@ -7,13 +7,15 @@ use std::time::SystemTime;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{AckReport, UserSession};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use session::SessionKey;
 
 use crate::session::key::{Codec as _, Json};
 use crate::session::time::system_time;
 
 /// Names a session without giving access to it. A page may contain it, for example in a form that
-/// signs out another device. A device gets another handle with each new session.
+/// signs out another device; serde reads and writes it as text. A device gets another handle with
+/// each new session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionHandle(pub(crate) SessionKey);
 
@@ -39,22 +41,37 @@ impl FromStr for SessionHandle {
     }
 }
 
+impl Serialize for SessionHandle {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for SessionHandle {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
+    }
+}
+
 /// The text is not a [`SessionHandle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid session handle: expected 22 base64url characters")]
 pub struct ParseHandleError;
 
-/// One session of a user, for display to the user or an operator.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One session of a user, for display to the user or an operator. serde writes its times as in
+/// RFC 3339.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SessionSummary {
     /// Names the session in [`Replica::end_one`](crate::Replica::end_one) and
     /// [`Replica::open_one`](crate::Replica::open_one). Equal to
     /// [`Session::handle`](crate::Session::handle) for the current session.
     pub handle: SessionHandle,
-    /// When this session began: at a sign-in, a renewal, or a return by "stay signed in".
+    /// When the user signed in on this device. Neither a renewal nor "stay signed in" resets it.
+    #[serde(with = "humantime_serde")]
     pub created: SystemTime,
     /// When a request last used the session, accurate to a twentieth of the idle timeout.
+    #[serde(with = "humantime_serde")]
     pub last_access: SystemTime,
     /// The label from [`Session::set_label`](crate::Session::set_label).
     pub label: Option<String>,

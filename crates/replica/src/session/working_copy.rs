@@ -19,6 +19,7 @@ pub(super) use self::changes::ClientChanges;
 pub(super) use self::new_session::{NewSession, OldSession};
 use crate::error::{CommitError, WriteError};
 use crate::session::found::{Found, Presence};
+use crate::session::login_time;
 use crate::session::plan::{Attributes, Plan, Scope, SessionAction};
 use crate::session::refresh_cookie::RefreshCookie;
 use crate::session::stamp::{STAMP_ATTRIBUTE, StampDigest};
@@ -266,6 +267,26 @@ impl WorkingCopy {
                 self.edit(Edit::Remove(STAMP_ATTRIBUTE))
             }
             None => Ok(()),
+        }
+    }
+
+    /// Records in the next session when its user signed in. `None` stands for its creation.
+    pub(super) fn set_sign_in_time(&mut self, time: Option<Time>) {
+        let edit = match time {
+            Some(time) => login_time::to_edit(time),
+            None if self.data.recorded_sign_in().is_some() => Edit::Remove(login_time::ATTRIBUTE),
+            None => return,
+        };
+        // A full session gets its new id all the same.
+        let _ = self.edit(edit);
+    }
+
+    /// The time of the sign-in must not follow from the creation of a renewed session.
+    fn keep_sign_in_time(&mut self) {
+        if self.data.recorded_sign_in().is_none()
+            && let Some(time) = login_time::of(&self.data)
+        {
+            let _ = self.apply(&login_time::to_edit(time));
         }
     }
 

@@ -273,7 +273,7 @@ impl Replica {
         let key = id.key();
         self.shared.driver.any_shard(|node| {
             let session = node.store().session(key);
-            session.is_some_and(|s| self.repository.application.namespace.has(&s.attributes))
+            session.is_some_and(|s| self.repository.namespace.has(&s.attributes))
         })
     }
 }

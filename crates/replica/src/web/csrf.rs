@@ -2,12 +2,13 @@
 
 use axum::Form;
 use axum::body::{Body, Bytes};
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::{FromRequest, Request};
 use axum::http::HeaderName;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 
-use super::extract::LoginSession;
+use super::extract::request_session;
+use crate::error::Error;
 
 const HEADER: HeaderName = HeaderName::from_static("x-csrf-token");
 
@@ -45,10 +46,12 @@ impl<T: FromRequest<S>, S: Send + Sync> FromRequest<S> for Csrf<T> {
     type Rejection = Response;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Response> {
-        let (mut parts, mut body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
         // A login must work even if the session is unavailable.
-        let session = LoginSession::from_request_parts(&mut parts, state).await;
-        let LoginSession(session) = session.map_err(IntoResponse::into_response)?;
+        let session = match request_session(&parts.extensions) {
+            Ok(request) => request.session().await,
+            Err(error) => return Err(Error::from(error).into_response()),
+        };
         // A body that cannot be read must not sign anybody in.
         session.expect_csrf_check();
         let header = parts.headers.get(HEADER).and_then(|value| value.to_str().ok());

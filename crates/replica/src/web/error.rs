@@ -34,9 +34,13 @@ impl Error {
     pub fn status(&self) -> StatusCode {
         use {CommitError as Commit, WriteError as Write};
         match self {
-            Self::Write(Write::Name(_) | Write::Reserved) => StatusCode::BAD_REQUEST,
+            Self::Write(Write::Name(_) | Write::Reserved) | Self::Open(OpenError::NoTenant) => {
+                StatusCode::BAD_REQUEST
+            }
             Self::Refresh(_) | Self::NoSession | Self::NotSignedIn => StatusCode::UNAUTHORIZED,
-            Self::Csrf | Self::CrossOrigin => StatusCode::FORBIDDEN,
+            Self::Csrf | Self::CrossOrigin | Self::Open(OpenError::CrossOrigin) => {
+                StatusCode::FORBIDDEN
+            }
             Self::Read(ReadError::Kind { .. }) | Self::Commit(Commit::TooManySessions) => {
                 StatusCode::CONFLICT
             }

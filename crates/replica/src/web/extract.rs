@@ -7,6 +7,7 @@ use session::UserName;
 
 use super::request::RequestSession;
 use crate::error::{Error, OpenError};
+use crate::replica::Replica;
 use crate::session::Session;
 
 impl Session {
@@ -31,9 +32,12 @@ impl Session {
     /// ```
     ///
     /// # Errors
-    /// [`OpenError::Unavailable`] if no reachable node has the session; [`OpenError::NoLayer`].
+    /// [`OpenError::Unavailable`] if no reachable node has the session;
+    /// [`OpenError::CrossOrigin`]; [`OpenError::NoLayer`].
     pub async fn from_extensions(extensions: &Extensions) -> Result<Self, OpenError> {
-        let session = request_session(extensions)?.session().await;
+        let request = request_session(extensions)?;
+        request.note_extractor(false);
+        let session = request.session().await;
         if session.is_available() { Ok(session) } else { Err(OpenError::Unavailable) }
     }
 }
@@ -44,6 +48,16 @@ impl<S: Send + Sync> FromRequestParts<S> for Session {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
         Ok(Self::from_extensions(&parts.extensions).await?)
+    }
+}
+
+/// The node, in the namespace of the request's layer or tenant. This does not open the session.
+impl<S: Send + Sync> FromRequestParts<S> for Replica {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
+        let request: &RequestSession = parts.extensions.get().ok_or(OpenError::NoLayer)?;
+        Ok(request.replica().clone())
     }
 }
 
@@ -100,7 +114,9 @@ impl<S: Send + Sync> FromRequestParts<S> for LoginSession {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        Ok(Self(request_session(&parts.extensions)?.session().await))
+        let request = request_session(&parts.extensions)?;
+        request.note_extractor(true);
+        Ok(Self(request.session().await))
     }
 }
 
@@ -168,8 +184,11 @@ impl<S: Send + Sync> OptionalFromRequestParts<S> for AuthUser {
     }
 }
 
-fn request_session(extensions: &Extensions) -> Result<&RequestSession, OpenError> {
-    extensions.get().ok_or(OpenError::NoLayer)
+/// The request, if it may have its session.
+pub(super) fn request_session(extensions: &Extensions) -> Result<&RequestSession, OpenError> {
+    let request: &RequestSession = extensions.get().ok_or(OpenError::NoLayer)?;
+    request.check_origin(extensions)?;
+    Ok(request)
 }
 
 /// The session of the request; `None` if it has none.

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use axum::extract::Request;
 use axum::http::HeaderName;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 
@@ -14,7 +15,7 @@ use super::cookies::CookieWriter;
 use super::error::FailedRequest;
 use super::request::{NestedRequest, RequestSession, SignOutOnDrop};
 use crate::config::CookieSection;
-use crate::error::Error;
+use crate::error::{Error, OpenError};
 use crate::replica::Replica;
 
 /// Gives the handlers of a router their sessions: it reads the cookies, stores the edits, and sets
@@ -85,6 +86,15 @@ use crate::replica::Replica;
 /// The request gets 410, unless it accepts `text/html`, makes or checks a CSRF token, or is refused
 /// anyway. So a visitor can use the login page again if the response to a login was lost.
 ///
+/// For the first three seconds, [`Error::NotSignedIn`] becomes a redirect to the same URL, so the
+/// browser repeats the request with its new cookies. A handler that takes `LoginSession` is exempt.
+///
+/// # Requests from other sites
+///
+/// A handler gets no session, but 403, if the browser says that a page of another origin has sent
+/// a POST or another unsafe method. [`SameOriginLayer`](crate::SameOriginLayer) lets trusted
+/// origins through, and also protects WebSockets, older browsers and routes without a session.
+///
 /// # Caches
 ///
 /// The layer keeps the pages of a session out of caches:
@@ -107,6 +117,9 @@ pub struct SessionLayer {
     settings: Arc<Settings>,
 }
 
+/// Names the tenant of a request.
+type ChooseTenant = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+
 /// What a layer, its services and their requests share.
 #[derive(Clone)]
 pub(super) struct Settings {
@@ -121,6 +134,37 @@ pub(super) struct Settings {
     pub(super) keeps_user: bool,
     pub(super) has_spare_cookies: bool,
     pub(super) prolongs_always: bool,
+    choose_tenant: Option<Arc<ChooseTenant>>,
+}
+
+impl Settings {
+    fn new(replica: Replica) -> Self {
+        Self {
+            on_error: None,
+            session_header: None,
+            writer: CookieWriter::new(replica.cookie()),
+            former_writer: replica.cookie().former.as_deref().map(CookieWriter::new),
+            dormant: replica.cookie().with_other_prefix(),
+            keeps_user: false,
+            has_spare_cookies: true,
+            prolongs_always: false,
+            choose_tenant: None,
+            replica,
+        }
+    }
+
+    /// The settings for one request. Nothing is cached, because visitors may choose the names.
+    fn for_tenant(&self, name: Option<String>) -> Result<Self, OpenError> {
+        let tenant = self.replica.tenant(&name.ok_or(OpenError::NoTenant)?)?;
+        Ok(Self {
+            on_error: self.on_error.clone(),
+            session_header: self.session_header.clone(),
+            keeps_user: self.keeps_user,
+            has_spare_cookies: self.has_spare_cookies,
+            prolongs_always: self.prolongs_always,
+            ..Self::new(tenant)
+        })
+    }
 }
 
 /// Renders errors for the application.
@@ -138,18 +182,7 @@ impl SessionLayer {
     /// See the example of [`SessionLayer`].
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
-        let settings = Settings {
-            replica: replica.clone(),
-            on_error: None,
-            session_header: None,
-            writer: CookieWriter::new(replica.cookie()),
-            former_writer: replica.cookie().former.as_deref().map(CookieWriter::new),
-            dormant: replica.cookie().with_other_prefix(),
-            keeps_user: false,
-            has_spare_cookies: true,
-            prolongs_always: false,
-        };
-        Self { settings: Arc::new(settings) }
+        Self { settings: Arc::new(Settings::new(replica.clone())) }
     }
 
     /// Shows your own pages for the errors of this crate, or redirects to your login page.
@@ -193,6 +226,41 @@ impl SessionLayer {
         render: impl Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync + 'static,
     ) -> Self {
         Arc::make_mut(&mut self.settings).on_error = Some(Arc::new(render));
+        self
+    }
+
+    /// Gives each [tenant](Replica::tenant) its own sessions, users and cookies. `choose` names the
+    /// tenant of a request, for example by its host.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use axum::{Router, routing::get};
+    /// # use replica::{AuthUser, SessionLayer, testing::Browser};
+    /// let layer = SessionLayer::new(&replica)
+    ///     .per_tenant(|request| Some(request.uri.path().split('/').nth(1)?.to_owned()));
+    /// let app = Router::new().route("/{shop}/orders", get(async |_: AuthUser| "none")).layer(layer);
+    ///
+    /// // In a test:
+    /// let mut ada = Browser::signed_in(&replica.tenant("acme")?, "7").await?;
+    /// assert_eq!(ada.get(&app, "/acme/orders").await.status(), 200);
+    /// assert_eq!(ada.get(&app, "/other/orders").await.status(), 401);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// Return one name for all spellings of a tenant. For a name from your database, let a
+    /// middleware further out put it into the extensions. After `None` or an invalid name, the
+    /// response is [`OpenError::NoTenant`], HTTP 400, and no handler runs.
+    ///
+    /// A handler that takes a [`Replica`] gets that of its tenant. All tenants share one route
+    /// cookie.
+    #[must_use]
+    pub fn per_tenant(
+        mut self,
+        choose: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        Arc::make_mut(&mut self.settings).choose_tenant = Some(Arc::new(choose));
         self
     }
 
@@ -242,8 +310,8 @@ impl SessionLayer {
         self
     }
 
-    /// Keeps a user signed in when another site, such as a payment page, posts to a handler that
-    /// sets attributes.
+    /// With `SameSite=Strict`, keeps a user signed in when a link on another site, or in a mail,
+    /// leads to a handler that sets attributes. For the forms of other sites, that is the default.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -256,7 +324,7 @@ impl SessionLayer {
     /// The browser sends such a request without the cookies. By default, the attributes start a new
     /// session, which replaces the user's. With this option, the attributes are lost instead.
     ///
-    /// A SAML or `form_post` callback that stores its result and redirects must then call
+    /// An OAuth callback that stores its result and redirects must then call
     /// [`renew`](crate::Session::renew), or the next page sees the previous user. Of nested layers,
     /// the outermost decides.
     #[must_use]
@@ -339,7 +407,22 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let request_session = RequestSession::new(&self.settings, &request);
+        let mut for_tenant = None;
+        if let Some(choose) = &self.settings.choose_tenant {
+            let (parts, body) = request.into_parts();
+            let chosen = self.settings.for_tenant(choose(&parts));
+            request = Request::from_parts(parts, body);
+            match chosen {
+                Ok(settings) => for_tenant = Some(Arc::new(settings)),
+                Err(error) => {
+                    let refusal = Error::from(error).into_response();
+                    let refusal = RequestSession::new(&self.settings, &request).render(refusal);
+                    return Box::pin(async { Ok(refusal) });
+                }
+            }
+        }
+        let settings = for_tenant.as_ref().unwrap_or(&self.settings);
+        let request_session = RequestSession::new(settings, &request);
         if let Some(outer) = request_session.join_outer() {
             request.extensions_mut().insert(outer.clone());
             let handled = self.inner.call(request);
@@ -360,6 +443,8 @@ where
             let request_session = &guard.0;
             let response = request_session.keep_alive_during(pin!(handled)).await?.into_response();
             let response = request_session.finish(response, &span).await;
+            #[cfg(feature = "testing")]
+            request_session.replica().shared.driver.settle_for_test().await;
             span.record("status", response.status().as_u16());
             Ok(response)
         })

@@ -15,6 +15,7 @@ mod listener;
 mod long_poll;
 mod origin;
 mod refused_cookies;
+mod repeat;
 mod request;
 mod same_origin;
 mod serve;

@@ -36,6 +36,13 @@ impl Initiator {
     }
 }
 
+/// True if the browser says that a page of another origin wants to change something. No proxy can
+/// make this true by mistake, as it could with `Origin` and `Host`.
+pub(super) fn may_be_forged<B>(request: &Request<B>) -> bool {
+    !request.method().is_safe()
+        && matches!(text(request.headers(), &SEC_FETCH_SITE), Some("cross-site" | "same-site"))
+}
+
 /// The host and port to which a request was sent, as the last proxy has left them.
 pub(super) fn host_of<B>(request: &Request<B>) -> Option<&str> {
     request.uri().authority().map(Authority::as_str).or_else(|| text(request.headers(), &HOST))

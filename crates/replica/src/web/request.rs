@@ -6,9 +6,9 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use axum::extract::Request;
+use axum::extract::{OriginalUri, Request};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, VARY};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
@@ -22,9 +22,11 @@ use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts, reword};
 use super::layer::{Render, Settings};
 use super::refused_cookies::CookieRefusal;
-use super::{body_use, event_stream, grpc};
-use crate::error::Error;
+use super::same_origin::TrustedOrigin;
+use super::{body_use, event_stream, grpc, origin, repeat};
+use crate::error::{Error, OpenError};
 use crate::limits::SLOW_REQUEST;
+use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::request::{
@@ -55,6 +57,9 @@ struct Inner {
     accept: Option<HeaderValue>,
     initiator: Initiator,
     is_method_safe: bool,
+    /// True if the request needs the approval of a `SameOriginLayer` to get its session.
+    may_be_forged: bool,
+    uri: Uri,
     /// The content type, if the request is a gRPC call.
     grpc: Option<HeaderValue>,
     /// The `on_error` of the innermost layer that has one.
@@ -65,6 +70,8 @@ struct Inner {
     opened: OnceCell<ClientSession>,
     /// True once the application has asked for the session, or a layer prolongs on every request.
     is_use: AtomicBool,
+    /// True if the session was last asked for by `LoginSession`.
+    is_login: AtomicBool,
 }
 
 impl RequestSession {
@@ -77,6 +84,7 @@ impl RequestSession {
         };
         let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
+        let original = request.extensions().get().map(|OriginalUri(uri)| uri);
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
@@ -84,11 +92,14 @@ impl RequestSession {
             accept: headers.get(ACCEPT).cloned(),
             initiator: Initiator::of(request),
             is_method_safe: request.method().is_safe(),
+            may_be_forged: settings.session_header.is_none() && origin::may_be_forged(request),
+            uri: original.unwrap_or_else(|| request.uri()).clone(),
             grpc: grpc::content_type(headers),
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
             opened: OnceCell::new(),
             is_use: AtomicBool::new(false),
+            is_login: AtomicBool::new(false),
         }))
     }
 
@@ -100,6 +111,7 @@ impl RequestSession {
         let application = &settings.replica.repository.application;
         let outer = std::iter::successors(outer.upgrade(), |it| it.outer.upgrade()).find(|it| {
             Arc::ptr_eq(&it.settings.replica.repository.application, application)
+                && it.settings.replica.namespace_name() == settings.replica.namespace_name()
                 && it.settings.session_header == settings.session_header
                 && it.cookies.values(name).eq(cookies.values(name))
         })?;
@@ -107,6 +119,27 @@ impl RequestSession {
             *outer.on_error.lock() = Some(own);
         }
         Some(Self(outer))
+    }
+
+    pub(super) fn replica(&self) -> &Replica {
+        &self.0.settings.replica
+    }
+
+    /// Refuses a request of another origin, unless a `SameOriginLayer` has let it through.
+    pub(super) fn check_origin(&self, extensions: &Extensions) -> Result<(), OpenError> {
+        if !self.0.may_be_forged || extensions.get::<TrustedOrigin>().is_some() {
+            return Ok(());
+        }
+        // `on_error` may hide the message.
+        if self.0.settings.replica.shared.cookie_warnings.lock().insert("another origin") {
+            tracing::warn!("{}", OpenError::CrossOrigin);
+        }
+        Err(OpenError::CrossOrigin)
+    }
+
+    /// A login is never repeated. The last extractor decides, which is that of the handler.
+    pub(super) fn note_extractor(&self, is_login: bool) {
+        self.0.is_login.store(is_login, Ordering::Relaxed);
     }
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
@@ -204,6 +237,8 @@ impl RequestSession {
             response = Error::from(error).into_response();
         } else if reply.has_signed_in && self.0.grpc.is_some() {
             response = grpc::end_at_failure(response, opened.session().clone());
+        } else if opened.awaits_cookies() && self.lacks_user(&response) {
+            response = Box::pin(repeat::response(&self.0.uri)).await;
         }
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
@@ -260,6 +295,18 @@ impl RequestSession {
         failure.map_or(status, |failure| failure.max(status))
     }
 
+    /// True if the request was refused only because nobody is signed in.
+    fn lacks_user(&self, response: &Response) -> bool {
+        let extensions = response.extensions();
+        let lacks_user = match extensions.get::<RenderedStatus>() {
+            Some(status) if status.after == response.status() => status.lacks_user,
+            _ => extensions
+                .get()
+                .is_some_and(|error: &Arc<Error>| matches!(**error, Error::NotSignedIn)),
+        };
+        lacks_user && self.0.grpc.is_none() && !self.0.is_login.load(Ordering::Relaxed)
+    }
+
     /// An event stream ends with its session, and when the node has drained: it would keep the
     /// server from stopping.
     fn end_event_stream(&self, response: Response) -> Response {
@@ -279,7 +326,7 @@ impl RequestSession {
     }
 
     /// Renders an error of this crate, as the application or gRPC wants it.
-    fn render(&self, mut response: Response) -> Response {
+    pub(super) fn render(&self, mut response: Response) -> Response {
         let Some(error) = response.extensions().get::<Arc<Error>>().cloned() else {
             return response;
         };
@@ -419,8 +466,10 @@ impl NestedRequest {
             }
         }
         if settings.on_error.is_some() {
+            let lacks_user = self.request.lacks_user(&response);
             response = self.request.render(response);
-            let status = RenderedStatus { before: self.status, after: response.status() };
+            let status =
+                RenderedStatus { before: self.status, after: response.status(), lacks_user };
             response.extensions_mut().insert(status);
         }
         response
@@ -432,6 +481,7 @@ impl NestedRequest {
 struct RenderedStatus {
     before: StatusCode,
     after: StatusCode,
+    lacks_user: bool,
 }
 
 impl Drop for NestedRequest {

@@ -1,6 +1,7 @@
 //! CSRF protection without a token or a session: browsers say where a request comes from.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -11,7 +12,7 @@ use axum::http::header::{ORIGIN, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 
-use super::origin::{SEC_FETCH_SITE, host_of, text};
+use super::origin::{SEC_FETCH_SITE, host_of, may_be_forged, text};
 use crate::error::Error;
 use crate::session::request::Initiator;
 
@@ -24,7 +25,8 @@ const LOGGED_CHARACTERS_MAX: usize = 100;
 /// # Example
 ///
 /// Add it before [`SessionLayer`](crate::SessionLayer), so that `on_error` renders its refusals.
-/// Routes that you add after it are open to other sites.
+/// Routes that you add after it are open to other sites, but get no session in their forms. A
+/// callback that needs one gets a layer of its own, with [`trust_if`](Self::trust_if).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -62,12 +64,25 @@ const LOGGED_CHARACTERS_MAX: usize = 100;
 ///
 /// The first refusal for each cause is logged as a warning, with the headers and the remedy. Later
 /// ones are logged at the level `debug`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct SameOriginLayer {
-    trusted: Arc<Vec<String>>,
+    trusted: Arc<Vec<Arc<Trust>>>,
     /// The causes that a warning has named.
     reported: Arc<Mutex<BTreeSet<RefusalCause>>>,
 }
+
+/// True for a trusted origin.
+type Trust = dyn Fn(&str) -> bool + Send + Sync;
+
+impl fmt::Debug for SameOriginLayer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SameOriginLayer").finish_non_exhaustive()
+    }
+}
+
+/// Request extension: a [`SameOriginLayer`] has let this request of another origin through.
+#[derive(Clone)]
+pub(super) struct TrustedOrigin;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RefusalCause {
@@ -117,7 +132,7 @@ impl SameOriginLayer {
     /// # Panics
     /// `origin` is not a scheme and a host with an optional port.
     #[must_use]
-    pub fn trust(mut self, origin: &str) -> Self {
+    pub fn trust(self, origin: &str) -> Self {
         let host = origin.split_once("://").map(|(_, host)| host);
         assert!(
             origin.parse::<Uri>().is_ok()
@@ -125,16 +140,34 @@ impl SameOriginLayer {
             "{origin:?} is not an origin: write it like \"https://app.example.com\", without a \
              path or a wildcard"
         );
-        Arc::make_mut(&mut self.trusted).push(origin.to_ascii_lowercase());
+        let trusted = origin.to_ascii_lowercase();
+        self.trust_if(move |origin| origin == trusted)
+    }
+
+    /// Also accepts requests from each origin for which `is_trusted` returns true.
+    ///
+    /// ```
+    /// use replica::SameOriginLayer;
+    ///
+    /// let subdomains = SameOriginLayer::new()
+    ///     .trust_if(|origin| origin.starts_with("https://") && origin.ends_with(".example.com"));
+    /// let callback = SameOriginLayer::new().trust_if(|_| true);
+    /// ```
+    ///
+    /// The origin is `null` if the browser hides it, as after some redirects. **Any site can cause
+    /// that,** so accept `null` only for a callback that verifies its request in another way.
+    #[must_use]
+    pub fn trust_if(mut self, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Arc::make_mut(&mut self.trusted).push(Arc::new(is_trusted));
         self
     }
 
     fn accepts<B>(&self, request: &Request<B>) -> bool {
         let headers = request.headers();
-        let is_trusted = |origin| self.trusted.iter().any(|trusted| origin == trusted);
+        let origin = || text(headers, &ORIGIN).unwrap_or("null");
         (request.method().is_safe() && !headers.contains_key(UPGRADE))
             || !Initiator::of(request).is_other_origin()
-            || headers.get(ORIGIN).is_some_and(is_trusted)
+            || self.trusted.iter().any(|is_trusted| is_trusted(origin()))
     }
 
     fn log_refusal<B>(&self, request: &Request<B>) {
@@ -199,10 +232,13 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<B>) -> Self::Future {
+    fn call(&mut self, mut request: Request<B>) -> Self::Future {
         if !self.layer.accepts(&request) {
             self.layer.log_refusal(&request);
             return Box::pin(async { Ok(Error::CrossOrigin.into_response()) });
+        }
+        if may_be_forged(&request) {
+            request.extensions_mut().insert(TrustedOrigin);
         }
         let handled = self.inner.call(request);
         Box::pin(async { handled.await.map(IntoResponse::into_response) })

@@ -50,7 +50,7 @@ fn every_cause_of_a_503_has_a_row() {
 
 #[test]
 fn every_cause_of_a_403_has_a_row() {
-    for error in [Error::Csrf, Error::CrossOrigin] {
+    for error in [Error::Csrf, Error::CrossOrigin, OpenError::CrossOrigin.into()] {
         assert_eq!(error.status(), StatusCode::FORBIDDEN);
         assert_has_row("A request gets 403", &error.to_string());
     }

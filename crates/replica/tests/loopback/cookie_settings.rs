@@ -6,7 +6,7 @@ use replica::{Replica, SessionLayer};
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, CROSS_SITE, ID, advance_clocks, app, request, set_cookies, visited,
+    BrowserExt as _, CROSS_SITE, ID, advance_clocks, app, open, request, set_cookies, visited,
 };
 
 const DOMAIN: &str = "domain = 'shop.example'";
@@ -109,8 +109,9 @@ async fn a_weaker_cookie_gives_no_access_and_a_logout_ends_its_session() {
 async fn a_logout_from_another_site_deletes_the_former_cookies_too() {
     let deploy = Deploy::of(DOMAIN).await;
     let mut browser = visited(&deploy.old, "/remember").await;
-    let answer =
-        Browser::default().send(&deploy.new, request("POST", "/logout", &[CROSS_SITE])).await;
+    let answer = Browser::default()
+        .send(&open(deploy.new.clone()), request("POST", "/logout", &[CROSS_SITE]))
+        .await;
     browser.store_cookies(&answer);
     assert!(browser.cookies.is_empty(), "{browser:?}");
     // Browsers ignore a `__Host-` cookie with any other scope.

@@ -7,14 +7,14 @@ use replica::{Replica, Session, SessionLayer};
 
 use crate::support::{
     BrowserExt as _, CROSS_SITE, SAME_ORIGIN, THEME, app, follow_strict_link, log_out_on_old_node,
-    page, request, visited,
+    open, page, request, visited,
 };
 
 const STRICT: &str = "session.cookie.same_site = 'strict'";
 
 async fn node(settings: &str) -> (Replica, Router) {
     let node = Replica::local_with(settings).await.unwrap();
-    let app = app(&node);
+    let app = open(app(&node));
     (node, app)
 }
 
@@ -43,13 +43,32 @@ async fn a_request_of_another_site_displaces_no_session_and_its_form_works() {
 }
 
 #[tokio::test]
-async fn what_the_callback_of_an_identity_provider_stores_replaces_the_previous_user() {
+async fn a_message_of_a_payment_page_signs_nobody_out_and_reaches_a_guest() {
     let (_node, app) = node("").await;
+    for (before, user, message) in [("/login?user=ada", "ada", ""), ("/incr", "anonymous", "paid")]
+    {
+        let mut browser = visited(&app, before).await;
+        let callback = request("POST", "/set?k=message&v=paid", &[CROSS_SITE]);
+        let answer = Browser::default().send(&app, callback).await;
+        assert_eq!(answer.status(), 200);
+        browser.store_cookies(&answer);
+        assert_eq!(browser.ok(&app, "/whoami").await, user);
+        assert_eq!(browser.ok(&app, "/get?k=message").await, message);
+    }
+}
+
+#[tokio::test]
+async fn the_callback_of_an_identity_provider_replaces_the_previous_user_with_a_new_id() {
+    let (node, app) = node("").await;
+    let callback = async |session: Session| {
+        session.renew();
+        session.set(THEME, "bob")
+    };
+    let callback = open(Router::new().fallback(callback).layer(SessionLayer::new(&node)));
     let mut browser = visited(&app, "/login?user=ada").await;
-    let callback = request("POST", "/set?k=result&v=bob", &[CROSS_SITE]);
-    browser.store_cookies(&Browser::default().send(&app, callback).await);
-    assert_eq!(browser.ok(&app, "/get?k=result").await, "bob");
-    browser.ok(&app, "/renew").await;
+    let answer = Browser::default().send(&callback, request("POST", "/", &[CROSS_SITE])).await;
+    browser.store_cookies(&answer);
+    assert_eq!(browser.ok(&app, "/get?k=theme").await, "bob");
     assert_eq!(browser.ok(&app, "/whoami").await, "anonymous");
 }
 

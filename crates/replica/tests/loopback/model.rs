@@ -18,12 +18,14 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use replica::testing::Browser;
-use replica::{Error, LoginSession, Replica, Session, SessionLayer, SignIn};
+use replica::{
+    AuthUser, Error, LoginSession, Replica, SameOriginLayer, Session, SessionLayer, SignIn,
+};
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, advance_clocks, follow_strict_link,
-    log_out_on_old_node, request, set_cookies, streamed, user_of,
+    BrowserExt as _, COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, advance_clocks,
+    follow_strict_link, log_out_on_old_node, request, set_cookies, streamed, user_of,
 };
 
 const BROWSERS: usize = 12;
@@ -72,6 +74,14 @@ enum Step {
         status: u16,
     },
     Renew(Delivery),
+    /// Two tabs renew at once, on different nodes. The responses arrive in either order.
+    RenewTwice {
+        is_reversed: bool,
+    },
+    /// A request for a user's page leaves the browser just before a renewal.
+    LookDuringRenewal,
+    /// Another site posts a login to a route without a `SameOriginLayer`.
+    ForgedLogin,
     SignOut {
         tab: usize,
         flash: bool,
@@ -121,6 +131,12 @@ fn step() -> impl Strategy<Value = Step> {
         ),
         1 => select(&FAILURES[..]).prop_map(|status| Step::FailToSignIn { status }),
         4 => delivery().prop_map(Step::Renew),
+        2 => any::<bool>().prop_map(|is_reversed| Step::RenewTwice { is_reversed }),
+        // It takes a second.
+        1 => select(&[true, false, false, false][..]).prop_map(|looks| match looks {
+            true => Step::LookDuringRenewal,
+            false => Step::ForgedLogin,
+        }),
         3 => (0..TABS, any::<bool>(), status, delivery()).prop_map(
             |(tab, flash, status, delivery)| Step::SignOut { tab, flash, status, delivery }
         ),
@@ -172,7 +188,6 @@ fn app(sessions: SessionLayer) -> Router {
         .route("/link/{code}", get(link))
         .route("/code", get(code))
         .route("/form", get(form).post(form))
-        .route("/bare-form", post(async |session: Session| session.csrf_token()))
         .route("/single-logout", post(async |session: Session| session.sign_out()))
         .route("/stream", get(async |request: Request| streamed(request, user_of)))
         .route("/send/{csrf}", get(send))
@@ -180,13 +195,17 @@ fn app(sessions: SessionLayer) -> Router {
         .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
         .route("/renew", get(async |session: Session| session.renew()))
         .route("/user", get(async |session: Session| user_of(&session)))
+        .route("/account", get(async |AuthUser(user): AuthUser| user.to_string()))
+        .layer(SameOriginLayer::new().trust_if(|_| true))
+        .route("/unguarded-login", post(async |session: Session| session.sign_in("eve")))
         .layer(sessions)
 }
 
 /// The application inside a second layer, whose middleware asks for the session too.
 fn nested_app(sessions: SessionLayer) -> Router {
     let middleware = map_request(async |_: LoginSession, request: Request| request);
-    app(sessions.clone()).layer(middleware).layer(sessions)
+    let callbacks = SameOriginLayer::new().trust_if(|origin| origin == "null");
+    app(sessions.clone()).layer(middleware).layer(callbacks).layer(sessions)
 }
 
 #[derive(Clone, Default)]
@@ -235,7 +254,8 @@ fn ensure(holds: bool, otherwise: &'static str) -> Checked {
 }
 
 impl Visitor {
-    async fn take(&mut self, step: &Step, node: &Replica, app: &Router) -> Checked {
+    async fn take(&mut self, step: &Step, node: &Replica, apps: [&Router; 2]) -> Checked {
+        let [app, _] = apps;
         self.history.push(format!("{step:?}"));
         match *step {
             Step::OpenForm { tab } => return self.open_form(app, tab).await,
@@ -267,6 +287,18 @@ impl Visitor {
                 // The slow request may name a session that is two changes old.
                 self.before_sign_in = None;
             }
+            Step::RenewTwice { is_reversed } => return self.renew_twice(apps, is_reversed).await,
+            Step::LookDuringRenewal => return self.look_during_renewal(apps).await,
+            Step::ForgedLogin => {
+                let form = request(
+                    "POST",
+                    "/unguarded-login",
+                    &[CROSS_SITE, ("origin", "https://eve.example")],
+                );
+                let answer = Browser::default().send(app, form).await;
+                self.receive(&answer);
+                ensure(answer.status() == 403, "another site has posted a login")?;
+            }
             Step::SignOut { tab, flash, status, delivery } => {
                 let path = self.form_path("logout", tab, flash, status);
                 let expected = self.signed_in.is_some() && self.tabs[tab].is_current;
@@ -285,9 +317,7 @@ impl Visitor {
             }
             Step::Back => return self.look(app, Delivery::AtOnce).await,
             Step::CrossSitePost => {
-                // By default, a session with attributes is meant to replace that of the user.
-                let path = if self.keeps_user { "/form" } else { "/bare-form" };
-                let csrf = self.post_from_another_site(app, path).await;
+                let csrf = self.post_from_another_site(app, "/form").await;
                 let answer = self.get(app, &format!("/send/{csrf}"), Delivery::AtOnce).await;
                 let is_excused = self.signed_in.is_none() && self.has_missed_cookies;
                 ensure(answer.status() == 200 || is_excused, "the form after a payment fails")?;
@@ -317,6 +347,37 @@ impl Visitor {
             Step::Wait { seconds } => self.wait(seconds),
         }
         Ok(())
+    }
+
+    async fn renew_twice(&mut self, apps: [&Router; 2], is_reversed: bool) -> Checked {
+        // Afterwards the browser has a session, which its refresh token may have started.
+        self.look(apps[0], Delivery::AtOnce).await?;
+        let (one, two) = tokio::join!(
+            self.browser.spawn(apps[0], "/renew"),
+            self.browser.spawn(apps[1], "/renew")
+        );
+        let mut answers = [one.unwrap(), two.unwrap()];
+        if is_reversed {
+            answers.reverse();
+        }
+        answers.iter().for_each(|answer| self.receive(answer));
+        self.before_sign_in = None;
+        let new_ids = answers.iter().filter(|answer| sets_secret(answer)).count();
+        ensure(new_ids == 1 || self.signed_in.is_none(), "two renewals gave two ids or none")
+    }
+
+    async fn look_during_renewal(&mut self, apps: [&Router; 2]) -> Checked {
+        self.look(apps[0], Delivery::AtOnce).await?;
+        if self.signed_in.is_none() {
+            return Ok(());
+        }
+        let mut slow = self.browser.clone();
+        self.get(apps[0], "/renew", Delivery::AtOnce).await;
+        self.before_sign_in = None;
+        let answer = slow.get(apps[1], "/account").await;
+        self.receive(&answer);
+        ensure(answer.status() == 307, "a request during a renewal is not repeated")?;
+        self.look_at(apps[1], "/account", Delivery::AtOnce).await
     }
 
     async fn post_from_another_site(&mut self, app: &Router, path: &str) -> String {
@@ -545,7 +606,8 @@ async fn run(same_site: &str, keeps_user: bool, steps: Vec<(usize, usize, Step)>
         }
         for place in &mut visitors[concerned] {
             let Some(visitor) = place else { continue };
-            if let Err(fault) = visitor.take(&step, &nodes[node], &apps[node]).await {
+            let two_apps = [&apps[node], &apps[(node + 1) % apps.len()]];
+            if let Err(fault) = visitor.take(&step, &nodes[node], two_apps).await {
                 failures.push(format!("FAULT: {fault}\n{}", visitor.history.join("\n")));
                 *place = None;
             }

@@ -49,7 +49,8 @@ async fn a_cookie_of_one_application_gives_no_access_to_another() {
         ];
         let renamed = names.map(|(from, to)| (to.clone(), browser.cookies[from].clone()));
         for some in [&renamed[..], &renamed[..2], &renamed[2..]] {
-            let mut thief = Browser { cookies: some.iter().cloned().collect() };
+            let mut thief = Browser::default();
+            thief.cookies.extend(some.iter().cloned());
             assert_eq!(thief.ok(&app(&to), "/whoami").await, "nobody");
         }
         assert_eq!(to.sessions_of(ADA).await.unwrap().len(), earlier);

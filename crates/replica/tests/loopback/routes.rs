@@ -9,7 +9,7 @@ use replica::{Config, Replica, Session, SessionLayer};
 
 use crate::cluster::Cluster;
 use crate::support::{
-    BrowserExt as _, CROSS_SITE, app, page, request, set_cookies, until, visited,
+    BrowserExt as _, CROSS_SITE, app, open, page, request, set_cookies, until, visited,
 };
 
 const ROUTED: &str = "session.cookie.route_name = 'route'";
@@ -149,7 +149,7 @@ async fn requests_that_lack_the_session_of_their_browser_leave_its_route() {
     late.ok(&app, "/whoami").await;
     assert!(late.cookies.contains_key("route"));
     let mut guest = Browser::default();
-    guest.send(&app, request("POST", "/form", &[CROSS_SITE])).await;
+    guest.send(&open(app), request("POST", "/form", &[CROSS_SITE])).await;
     assert_eq!(Vec::from_iter(guest.cookies.keys()), ["session~guest"]);
 }
 

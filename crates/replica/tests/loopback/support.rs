@@ -11,7 +11,9 @@ use axum::http::header::SET_COOKIE;
 use axum::http::{Response, StatusCode};
 use axum::routing::{any, get};
 use replica::testing::Browser;
-use replica::{Counter, LoginSession, Register, Replica, Session, SessionLayer, Set, SignIn};
+use replica::{
+    Counter, LoginSession, Register, Replica, SameOriginLayer, Session, SessionLayer, Set, SignIn,
+};
 use tokio::task::JoinHandle;
 
 /// Far longer than any step of these tests takes.
@@ -90,6 +92,11 @@ pub(crate) async fn signed_in(node: &Replica, user: &str) -> Session {
 /// The session as its client finds it on this node.
 pub(crate) async fn reopen(node: &Replica, session: &Session) -> Session {
     node.open(session.id().unwrap(), session.token().as_deref()).await.unwrap()
+}
+
+/// Makes every route a callback that other sites may post to.
+pub(crate) fn open(app: Router) -> Router {
+    app.layer(SameOriginLayer::new().trust_if(|_| true))
 }
 
 /// An application with a single route, `/`.
@@ -209,7 +216,9 @@ pub(crate) fn set_cookies(answer: &Response<String>) -> usize {
 }
 
 pub(crate) fn with_cookie(name: &str, value: &str) -> Browser {
-    Browser { cookies: [(name.to_owned(), value.to_owned())].into() }
+    let mut browser = Browser::default();
+    browser.cookies.insert(name.to_owned(), value.to_owned());
+    browser
 }
 
 /// A new browser after one successful request.

@@ -109,6 +109,9 @@ pub(crate) struct Driver {
     refuses_wall_clock: AtomicBool,
     /// True after the first heartbeat of any peer.
     has_heard_time: AtomicBool,
+    /// True once a test has moved the clock.
+    #[cfg(feature = "testing")]
+    has_skipped_time: AtomicBool,
     /// Empty until the application asks for events.
     session_events: OnceLock<broadcast::Sender<Report>>,
     /// Empty until the keyspace asks for messages.
@@ -180,6 +183,8 @@ impl Driver {
             is_closed: AtomicBool::new(false),
             refuses_wall_clock: AtomicBool::new(false),
             has_heard_time: AtomicBool::new(false),
+            #[cfg(feature = "testing")]
+            has_skipped_time: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             is_too_small: AtomicBool::new(false),
             surplus_guard: Mutex::default(),

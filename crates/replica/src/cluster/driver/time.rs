@@ -42,6 +42,7 @@ impl Driver {
 
     #[cfg(feature = "testing")]
     pub(crate) fn advance_clock(&self, by: std::time::Duration) {
+        self.has_skipped_time.store(true, Ordering::Relaxed);
         {
             // No shard may see the step before it is told, or it would take the step for a pause.
             let mut shards = Vec::from_iter(self.shards.iter().map(parking_lot::Mutex::lock));
@@ -52,6 +53,27 @@ impl Driver {
         }
         self.peers.cluster().liveness.forget_offsets();
         self.hurry_touches();
+    }
+
+    /// Once a test moves the clocks, waits until the reachable peers know of all uses of sessions.
+    /// After the next move, they would forget a session whose last use is still on its way.
+    #[cfg(feature = "testing")]
+    pub(crate) async fn settle_for_test(&self) {
+        if !self.has_skipped_time.load(Ordering::Relaxed) {
+            return;
+        }
+        let started = std::time::Instant::now();
+        while started.elapsed() < crate::limits::COMMIT_TIMEOUT {
+            let mut lags = false;
+            self.for_each_shard(|node| {
+                lags |= node.touches_in_flight() > 0;
+                lags |= node.lags().any(|lag| lag.reachable && lag.sessions > 0);
+            });
+            if !lags {
+                return;
+            }
+            Box::pin(tokio::time::sleep(std::time::Duration::from_millis(1))).await;
+        }
     }
 
     // Rule monotonic-time (H2).

@@ -25,7 +25,7 @@ pub(crate) struct Client {
     pub(crate) carrier: Carrier,
     pub(crate) initiator: Initiator,
     pub(crate) is_method_safe: bool,
-    /// True if attributes that a request of another site sets do not displace a user.
+    /// True if attributes that a link of another site sets do not displace a user.
     pub(crate) keeps_user: bool,
     pub(crate) has_spare_cookies: bool,
 }

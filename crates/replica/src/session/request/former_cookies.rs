@@ -103,7 +103,7 @@ fn are_ours(former: &SentCookies, repository: &Repository) -> bool {
 
 /// False if another program may use the former names, at another path or scheme of this host.
 fn owns_former_names(repository: &Repository) -> bool {
-    let section = &repository.application.cookie;
+    let section = &repository.cookie;
     let Some(former) = &section.former else { return false };
     former.path == section.path && former.secure == section.secure
 }

@@ -18,9 +18,11 @@ use session::VersionVector;
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
+use crate::limits::REPEAT_MS;
 use crate::session::Session;
 use crate::session::failure::Failure;
-use crate::session::plan::{Scope, SessionAction};
+use crate::session::login::SUPERSEDED;
+use crate::session::plan::Scope;
 use crate::session::refresh_token::ExchangeStep;
 use crate::session::repository::Repository;
 
@@ -102,14 +104,13 @@ impl ClientSession {
             {
                 working.discard();
             }
-            (
-                outcome.scope(working.plan.has_new_id),
-                matches!(working.plan.step, SessionAction::SignIn { .. }),
-            )
+            (outcome.scope(working.plan.has_new_id), working.plan.step.is_sign_in())
         };
         let failure = self.commit_with_endings(scope).await.err();
         let mut reply = self.reply(failure.map(|failure| session.note_cause(failure)));
         match scope {
+            // The response of the later sign-in brings the cookies.
+            Scope::All if signs_in && reply.error == Some(SUPERSEDED) => reply.error = None,
             Scope::All => reply.has_signed_in = signs_in && reply.error.is_none(),
             Scope::Endings => reply.report = None,
         }
@@ -135,6 +136,15 @@ impl ClientSession {
 
     pub(crate) const fn session(&self) -> &Session {
         &self.session
+    }
+
+    /// True if the browser is about to get the cookies that replace those of this request.
+    pub(crate) fn awaits_cookies(&self) -> bool {
+        let working = self.session.working();
+        let is_fresh = |key| self.session.repository().replaced_for_ms(key) < REPEAT_MS;
+        self.client.carrier == Carrier::Cookies
+            && working.is_just_replaced()
+            && working.replaced_keys().into_iter().any(is_fresh)
     }
 
     /// The request counts as a use of the session.
@@ -190,10 +200,13 @@ impl ClientSession {
         let session = &self.session;
         let (signs_in, others_of) = {
             let working = session.working();
-            let signs_in = matches!(working.plan.step, SessionAction::SignIn { .. });
-            (signs_in, working.plan.must_end_others_of(working.proven_user()))
+            (working.plan.step.is_sign_in(), working.plan.must_end_others_of(working.proven_user()))
         };
         let mut committed = session.commit(scope).await.map(drop);
+        if signs_in && committed.as_ref().is_err_and(|failure| failure.error == SUPERSEDED) {
+            // The old session has ended, and a sign-out would delete the cookies of the new one.
+            session.working().discard();
+        }
         if committed.is_err() {
             if let Some(user) = others_of {
                 // The other devices are signed out even without a new id for this one. The client

@@ -139,11 +139,11 @@ impl<'r> SpareCookies<'r> {
     }
 
     /// True if the new session must leave alone the cookies that `SameSite` may have withheld. A
-    /// sign-in, a renewal and a sign-out are meant to replace them, and attributes may be the result
-    /// of a login.
+    /// sign-in, a renewal and a sign-out are meant to replace them, and the attributes of a link may
+    /// be the result of a login.
     pub(super) fn is_guest(&self, working: &WorkingCopy) -> bool {
-        let may_yield =
-            self.are_withheld() && (self.client.keeps_user || working.names().next().is_none());
+        let keeps_user = self.client.keeps_user || !self.client.is_method_safe;
+        let may_yield = self.are_withheld() && (keeps_user || working.names().next().is_none());
         may_yield
             && self.client.has_spare_cookies
             && !self.sent.has_session_cookie()
@@ -232,7 +232,7 @@ impl<'r> SpareCookies<'r> {
     }
 
     fn same_site(&self) -> SameSite {
-        self.repository.application.cookie.same_site
+        self.repository.cookie.same_site
     }
 
     /// The last sign-in, if the session cookie does not name it.

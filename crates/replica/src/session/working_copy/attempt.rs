@@ -72,6 +72,9 @@ impl WorkingCopy {
 
     /// Takes out what the next commit does; `None` if there is nothing.
     pub(crate) fn take_attempt(&mut self) -> Result<Option<Attempt>, Failure> {
+        if self.plan.step == SessionAction::Renew {
+            self.keep_sign_in_time();
+        }
         let step = &self.plan.step;
         if !self.is_dirty() {
             // There is no session to end, but the client still holds an id that no node knows.
@@ -133,7 +136,7 @@ impl WorkingCopy {
     ) {
         // Leave a step that the handler has planned meanwhile to the next commit.
         if self.plan.step == *step {
-            self.plan.step = SessionAction::Keep;
+            self.plan.finish_step();
         }
         self.data.last_access = header.created.hlc.time();
         self.data.header = header;
@@ -175,7 +178,7 @@ impl WorkingCopy {
             self.found.presence = Presence::Absent { ended, replaced_id: None };
         }
         if self.plan.step == SessionAction::SignOut {
-            self.plan.step = SessionAction::Keep;
+            self.plan.finish_step();
         }
     }
 

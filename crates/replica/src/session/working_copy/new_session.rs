@@ -3,11 +3,12 @@
 use protocol::Ack;
 use session::reserved::{EXAMPLE, MADE_FROM, RENEWED};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, SessionId, SessionKey, Time, UserName,
-    VersionToken, VersionVector,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
+    Time, UserName, VersionToken, VersionVector,
 };
 
 use super::WorkingCopy;
+use crate::error::CommitError;
 use crate::session::form_key;
 use crate::session::plan::SessionAction;
 use crate::session::time::Lifetime;
@@ -53,6 +54,21 @@ pub(crate) struct OldSession {
     pub(crate) user: Option<UserName>,
     /// False if no node could serve it. The new session is then no copy of it.
     pub(crate) is_available: bool,
+    /// The conditional edits of the request. The new session has only their values.
+    pub(crate) conditions: Vec<Edit>,
+}
+
+impl OldSession {
+    /// The error of the request if another one has ended this session. That may have used up what a
+    /// condition names.
+    pub(crate) fn error_after(&self, reason: EndReason) -> CommitError {
+        match self.conditions.first() {
+            Some(edit) if reason == EndReason::Rotated => {
+                EditError::Changed(edit.name().clone()).into()
+            }
+            Some(_) | None => CommitError::Gone(None),
+        }
+    }
 }
 
 impl WorkingCopy {
@@ -73,6 +89,7 @@ impl WorkingCopy {
             context: self.found.context.clone(),
             user: self.stored_user().cloned(),
             is_available: !self.found.is_unavailable(),
+            conditions: self.plan.conditions(),
         });
         let mut content = self.data.to_edits();
         // The attributes of the old session include its marks.

@@ -1,0 +1,453 @@
+//! Every call that changes the id: beside each other call, with a condition, and with a limit of
+//! devices (promises P4, P5, P12).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::{HeaderName, Response, StatusCode};
+use axum::response::{IntoResponse as _, Redirect};
+use axum::routing::{any, get};
+use futures_util::future::join_all;
+use replica::testing::Browser;
+use replica::{
+    Attributes, AuthUser, CommitError, EditError, Error, LoginSession, Register, Replica, Session,
+    SessionLayer, SignIn,
+};
+use tokio::sync::Barrier;
+
+use crate::cluster::Cluster;
+use crate::support::{
+    BrowserExt as _, MONTH, THEME, app, page, reopen, request, set_cookies, signed_in,
+    until_user_has, visited,
+};
+
+const CHALLENGE: Register<Option<u32>> = Register::new("challenge");
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Call {
+    SignIn,
+    SignInAndStay,
+    SignInEmpty,
+    SignOutAndIn,
+    Renew,
+    IdleTimeout,
+    AbsoluteTimeout,
+    SignOutOthers,
+    ChangeStamp,
+    SignOut,
+    /// Keeps the id.
+    Nothing,
+}
+
+const NEW_IDS: [Call; 9] = [
+    Call::SignIn,
+    Call::SignInAndStay,
+    Call::SignInEmpty,
+    Call::SignOutAndIn,
+    Call::Renew,
+    Call::IdleTimeout,
+    Call::AbsoluteTimeout,
+    Call::SignOutOthers,
+    Call::ChangeStamp,
+];
+
+impl Call {
+    fn make(self, session: &Session, user: &str) {
+        match self {
+            Self::SignIn => session.sign_in(user).unwrap(),
+            Self::SignInAndStay => {
+                session.sign_in_with(user, SignIn::new().remember(MONTH)).unwrap();
+            }
+            Self::SignInEmpty => session.sign_in_with(user, Attributes::Clear).unwrap(),
+            Self::SignOutAndIn => {
+                session.sign_out();
+                session.sign_in(user).unwrap();
+            }
+            Self::Renew => session.renew(),
+            Self::IdleTimeout => session.set_idle_timeout(HOUR),
+            Self::AbsoluteTimeout => session.set_absolute_timeout(HOUR),
+            Self::SignOutOthers => session.sign_out_others(),
+            Self::ChangeStamp => session.change_stamp("new"),
+            Self::SignOut => session.sign_out(),
+            Self::Nothing => {}
+        }
+    }
+
+    fn signs_in(self) -> bool {
+        NEW_IDS[..4].contains(&self)
+    }
+
+    fn ends_others(self) -> bool {
+        matches!(self, Self::SignOutOthers | Self::ChangeStamp)
+    }
+}
+
+/// Sends one request to each of the `nodes`. All open the session before any of them changes it.
+async fn at_once(
+    browser: &Browser,
+    nodes: [&Replica; 3],
+    handler: impl Fn(usize, &Session) + Clone + Send + Sync + 'static,
+) -> Vec<Response<String>> {
+    let all_opened = Arc::new(Barrier::new(nodes.len()));
+    let requests = nodes.into_iter().enumerate().map(|(number, node)| {
+        let (all_opened, handler) = (all_opened.clone(), handler.clone());
+        let app = page(node, async move |session: Session| {
+            all_opened.wait().await;
+            handler(number, &session);
+        });
+        browser.spawn(&app, "/")
+    });
+    join_all(requests).await.into_iter().map(Result::unwrap).collect()
+}
+
+/// A browser with a session, after this call.
+async fn browser_after(node: &Replica, call: Call, user: &str) -> Browser {
+    let user = user.to_owned();
+    let start = page(node, async move |session: Session| {
+        call.make(&session, &user);
+        session.set(CHALLENGE, Some(7))
+    });
+    visited(&start, "/").await
+}
+
+/// The browsers that are signed in if they store just one of the answers.
+async fn signed_in_by(answers: &[Response<String>], app: &Router, user: &str) -> Vec<Browser> {
+    let mut browsers = Vec::new();
+    for answer in answers {
+        let mut browser = Browser::default();
+        browser.store_cookies(answer);
+        if browser.ok(app, "/whoami").await == user {
+            browsers.push(browser);
+        }
+    }
+    browsers
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_used_challenge_changes_no_id_and_displaces_no_device() {
+    let cluster = Cluster::start_with("session.max_per_user = 2").await;
+    for (start, others) in [(Call::Nothing, 2), (Call::SignIn, 1)] {
+        for call in NEW_IDS {
+            let user = format!("{start:?}-{call:?}");
+            for _ in 0..others {
+                signed_in(cluster.node(3), &user).await;
+            }
+            let first = cluster.node(1).new_session();
+            start.make(&first, &user);
+            first.set(CHALLENGE, Some(7)).unwrap();
+            first.save().await.unwrap();
+            let second = reopen(cluster.node(2), &first).await;
+            first.update_if(CHALLENGE, |_| None).unwrap();
+            first.save().await.unwrap();
+            cluster.settled().await;
+            let devices = cluster.node(1).sessions_of(&user).await.unwrap();
+
+            second.update_if(CHALLENGE, |_| None).unwrap();
+            call.make(&second, &user);
+            let saved = second.save().await;
+            assert!(
+                matches!(saved, Err(Error::Commit(CommitError::Refused(EditError::Changed(_))))),
+                "{user}: {saved:?}"
+            );
+            cluster.settled().await;
+            assert_eq!(cluster.node(1).sessions_of(&user).await.unwrap(), devices, "{user}");
+            assert!(reopen(cluster.node(3), &first).await.exists(), "{user}");
+        }
+    }
+}
+
+// Tests rule login-rotates-id (D2).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_parallel_requests_with_one_challenge_exactly_one_wins() {
+    let cluster = Cluster::start().await;
+    for start in [Call::Nothing, Call::SignIn] {
+        for call in NEW_IDS {
+            for rival in [call, Call::SignIn, Call::Nothing] {
+                let user = format!("{start:?}-{call:?}-{rival:?}");
+                let browser = browser_after(cluster.node(1), start, &user).await;
+                let name = user.clone();
+                let nodes = [1, 2, 3].map(|number| cluster.node(number));
+                let answers = at_once(&browser, nodes, move |number, session| {
+                    session.update_if(CHALLENGE, |_| None).unwrap();
+                    [call, rival, call][number].make(session, &name);
+                })
+                .await;
+                let (won, lost): (Vec<_>, Vec<_>) =
+                    answers.iter().partition(|answer| answer.status() == 200);
+                // What a loser ends, it ends in spite of its failure.
+                let ends =
+                    call == Call::SignOutAndIn || (start == Call::SignIn && call.ends_others());
+                assert!(won.len() == 1 || (ends && won.is_empty()), "{user}: {answers:?}");
+                for answer in lost {
+                    // A request that keeps the id finds its session ended.
+                    let may_be_gone = rival == Call::Nothing || ends;
+                    let status = answer.status();
+                    assert!(status == 409 || (may_be_gone && status == 410), "{user}: {answer:?}");
+                    let mut loser = Browser::default();
+                    loser.store_cookies(answer);
+                    assert!(loser.cookies.is_empty(), "{user}");
+                    assert!(set_cookies(answer) == 0 || call == Call::SignOutAndIn, "{user}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_condition_that_holds_lets_the_id_change_and_leaves_the_old_id_nothing() {
+    let node =
+        Replica::local_with("session = { max_per_user = 1, at_max = 'refuse' }").await.unwrap();
+    for call in NEW_IDS {
+        let user = format!("{call:?}");
+        let session = signed_in(&node, &user).await;
+        session.set(CHALLENGE, Some(7)).unwrap();
+        session.save().await.unwrap();
+        let old_id = session.id();
+        session.update_if(CHALLENGE, |_| None).unwrap();
+        call.make(&session, &user);
+        session.update_if(THEME, |_| "dark".to_owned()).unwrap();
+        session.save().await.unwrap();
+        assert_ne!(session.id(), old_id, "{user}");
+        assert_eq!(session.get(CHALLENGE).unwrap().flatten(), None, "{user}");
+        assert_eq!(session.get(THEME).unwrap().as_deref(), Some("dark"), "{user}");
+        // The condition belongs to the commit that has checked it.
+        session.renew();
+        session.save().await.unwrap();
+    }
+    let guest = node.new_session();
+    guest.set(CHALLENGE, Some(7)).unwrap();
+    guest.save().await.unwrap();
+    guest.update_if(THEME, |_| "granted".to_owned()).unwrap();
+    guest.sign_in("Renew").unwrap();
+    assert!(matches!(guest.save().await, Err(Error::Commit(CommitError::TooManySessions))));
+    assert_eq!(reopen(&node, &guest).await.get(THEME).unwrap(), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_condition_on_an_unavailable_session_signs_nobody_in() {
+    let (cluster, ada) = Cluster::with_unavailable_session().await;
+    let login = page(cluster.node(1), async |LoginSession(session): LoginSession| {
+        session.update_if(CHALLENGE, |_| None)?;
+        session.sign_in("bob")
+    });
+    ada.clone().expect(&login, "/", StatusCode::SERVICE_UNAVAILABLE).await;
+}
+
+// Tests rules login-rotates-id (D2) and session-limit (D9).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_browser_stays_one_device_whichever_calls_it_makes_at_once() {
+    for (settings, numbers) in [
+        ("", [1, 2, 3]),
+        ("session.max_per_user = 2", [1, 2, 3]),
+        ("session.max_per_user = 2", [2, 2, 2]),
+        ("session = { max_per_user = 2, at_max = 'refuse' }", [1, 2, 3]),
+    ] {
+        println!("{settings}");
+        try_all_pairs(&Cluster::start_with(settings).await, numbers).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_browser_stays_one_device_in_primary_backup() {
+    let settings = "replication = { mode = 'primary-backup', backups = 1 }";
+    try_all_pairs(&Cluster::agreed(3, settings).await, [1, 2, 3]).await;
+}
+
+async fn try_all_pairs(cluster: &Cluster, numbers: [usize; 3]) {
+    for start in [Call::Nothing, Call::SignIn, Call::SignInAndStay] {
+        for (index, call) in NEW_IDS.into_iter().enumerate() {
+            for rival in NEW_IDS[index..].iter().chain(&[Call::SignOut]) {
+                if start != Call::Nothing || call.signs_in() {
+                    println!("{numbers:?}: {start:?}, then {call:?} and {rival:?}");
+                    stays_one_device(cluster, numbers, start, [call, *rival, call]).await;
+                }
+            }
+        }
+    }
+}
+
+async fn stays_one_device(cluster: &Cluster, numbers: [usize; 3], start: Call, calls: [Call; 3]) {
+    let (node, app) = (cluster.node(1), cluster.app(1));
+    let user = format!("{start:?}-{calls:?}");
+    let mut other_device = browser_after(node, Call::SignIn, &user).await;
+    let browser = browser_after(node, start, &user).await;
+    let name = user.clone();
+    let handler = move |number: usize, session: &Session| calls[number].make(session, &name);
+    let answers = at_once(&browser, numbers.map(|number| cluster.node(number)), handler).await;
+    for answer in &answers {
+        assert!([200, 410].contains(&answer.status().as_u16()), "{answer:?}");
+    }
+    let ends_others = calls.iter().any(|call| call.ends_others());
+    let signed_in = signed_in_by(&answers, app, &user).await;
+    let may_be_signed_out = ends_others || calls.contains(&Call::SignOut);
+    assert!(signed_in.len() == 1 || (may_be_signed_out && signed_in.is_empty()), "{answers:?}");
+    for mut browser in signed_in {
+        assert!(calls[1] != Call::SignOut || calls[0].signs_in(), "a renewal undoes a logout");
+        browser.ok(app, "/logout").await;
+    }
+    let has_other_device = other_device.ok(app, "/whoami").await == user;
+    assert!(has_other_device || ends_others, "the other device is signed out");
+    until_user_has(node, &user, usize::from(has_other_device)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_outlast_the_crash_of_their_first_owner() {
+    let mut cluster = Cluster::start().await;
+    let mut browsers = Vec::new();
+    // A third of them has the crashed node as its first owner.
+    for user in 0..24 {
+        browsers.push(visited(cluster.app(1), &format!("/login?user={user}")).await);
+    }
+    cluster.settled().await;
+    cluster.crash(3);
+    let renew = async |(user, mut browser): (usize, Browser)| {
+        browser.ok(cluster.app(1), "/renew").await;
+        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, user.to_string());
+    };
+    join_all(browsers.into_iter().enumerate().map(renew)).await;
+}
+
+/// Guests are sent to the login page, by an inner layer if `is_nested`.
+fn account(node: &Replica, is_nested: bool) -> Router {
+    let sessions =
+        SessionLayer::new(node).on_error(|_, _, _| Redirect::to("/login").into_response());
+    let wrong_password = async |_: LoginSession| Error::NotSignedIn;
+    let routes = Router::new().route("/password", any(wrong_password));
+    let routes = routes.fallback(async |AuthUser(user): AuthUser| user.to_string()).layer(sessions);
+    if is_nested { routes.layer(SessionLayer::new(node)) } else { routes }
+}
+
+#[tokio::test]
+async fn a_request_with_an_id_that_was_just_replaced_is_repeated() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    for (start, change) in [("/login?user=ada", "/renew"), ("/incr", "/remember")] {
+        for (method, path, location, is_nested) in [
+            ("GET", "/", "./", false),
+            ("POST", "/shop/order?item=a/b", "./order?item=a/b", true),
+            ("GET", "//other.example", "./other.example", false),
+        ] {
+            let account = account(&node, is_nested);
+            let mut browser = visited(&app, start).await;
+            let mut slow = browser.clone();
+            browser.ok(&app, change).await;
+            let answer = slow.send(&account, request(method, path, &[])).await;
+            assert_eq!((answer.status().as_u16(), set_cookies(&answer)), (307, 0), "{answer:?}");
+            assert_eq!(answer.headers()["location"], location);
+            assert_eq!(answer.headers()["cache-control"], "no-store");
+            assert_eq!(browser.send(&account, request(method, path, &[])).await.body(), "ada");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_browser_that_has_lost_its_new_id_reaches_the_login_page_after_a_few_redirects() {
+    let cluster = Cluster::start().await;
+    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+    browser.clone().ok(cluster.app(1), "/renew").await;
+    let mut statuses = Vec::new();
+    for number in [1, 2, 3].into_iter().cycle().take(5) {
+        let answer = browser.get(&account(cluster.node(number), false), "/").await;
+        statuses.push(answer.status().as_u16());
+        if answer.status() != 307 {
+            break;
+        }
+    }
+    assert_eq!((statuses[0], statuses.last()), (307, Some(&303)), "{statuses:?}");
+}
+
+#[tokio::test]
+async fn a_login_a_header_and_a_session_that_has_ended_otherwise_are_not_repeated() {
+    let node = Replica::local().await.unwrap();
+    let (app, account) = (app(&node), account(&node, false));
+    for (change, path) in [("/renew", "/password"), ("/logout", "/")] {
+        let mut browser = visited(&app, "/login?user=ada").await;
+        browser.clone().ok(&app, change).await;
+        browser.expect(&account, path, StatusCode::SEE_OTHER).await;
+    }
+    let session = signed_in(&node, "ada").await;
+    let value = [session.id().unwrap().to_cookie(), session.token().unwrap()].join(".");
+    let api = Router::new()
+        .route(
+            "/{renews}",
+            get(async |_: AuthUser, session: Session, Path(renews): Path<bool>| {
+                if renews {
+                    session.renew();
+                }
+            }),
+        )
+        .layer(SessionLayer::new(&node).session_header(HeaderName::from_static("x-session")));
+    for (path, status) in [("/true", 200), ("/false", 401)] {
+        let call = request("GET", path, &[("x-session", &value)]);
+        assert_eq!(Browser::default().send(&api, call).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn an_update_after_a_sign_out_goes_to_a_new_session() {
+    let node = Replica::local().await.unwrap();
+    let logout = page(&node, async |session: Session| {
+        session.sign_out();
+        session.update(THEME, |earlier| earlier.unwrap_or_default() + "bye").await.map(drop)
+    });
+    let mut browser = visited(&app(&node), "/login?user=ada&theme=dark").await;
+    browser.ok(&logout, "/").await;
+    assert_eq!(browser.ok(&app(&node), "/whoami").await, "anonymous");
+    assert_eq!(browser.ok(&app(&node), "/get?k=theme").await, "bye");
+}
+
+#[tokio::test]
+async fn the_list_of_devices_keeps_the_time_of_a_login() {
+    let node = Replica::local().await.unwrap();
+    for start in [Call::SignIn, Call::SignInAndStay] {
+        for call in NEW_IDS {
+            let user = format!("{start:?}-{call:?}");
+            let mut browser = browser_after(&node, start, &user).await;
+            let time = async || node.sessions_of(&user).await.unwrap()[0].created;
+            let first = time().await;
+            let name = user.clone();
+            let change = page(&node, async move |session: Session| call.make(&session, &name));
+            for _ in 0..2 {
+                node.advance_clock(Duration::from_secs(60));
+                browser.ok(&change, "/").await;
+                assert_eq!(time().await > first, call.signs_in(), "{user}");
+            }
+            if start == Call::SignInAndStay && !call.signs_in() {
+                node.advance_clock(3 * HOUR);
+                assert_eq!(time().await, first, "{user}, with only its refresh token");
+                assert_eq!(browser.ok(&app(&node), "/whoami").await, user);
+                assert_eq!(time().await, first, "{user}, after its return");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_a_sign_in_resets_the_age_of_a_login() {
+    let node = Replica::local().await.unwrap();
+    let handle = node.clone();
+    let age = page(&node, async move |session: Session| {
+        let age = session.signed_in_at().map(|time| handle.now().duration_since(time).unwrap());
+        format!("{:?}", age.map(|age| age.as_secs() / 600))
+    });
+    for start in [Call::Nothing, Call::SignIn, Call::SignInAndStay] {
+        for call in NEW_IDS.into_iter().chain([Call::SignOut]) {
+            let mut browser = browser_after(&node, start, "ada").await;
+            let change = page(&node, async move |session: Session| call.make(&session, "ada"));
+            for _ in 0..2 {
+                node.advance_clock(HOUR / 6);
+                browser.ok(&change, "/").await;
+            }
+            let keeps_user = start != Call::Nothing && call != Call::SignOut;
+            let expected = if call.signs_in() { Some(0) } else { keeps_user.then_some(2) };
+            assert_eq!(browser.ok(&age, "/").await, format!("{expected:?}"), "{start:?} {call:?}");
+            if start == Call::SignInAndStay && expected == Some(2) {
+                node.advance_clock(3 * HOUR);
+                assert_eq!(browser.ok(&age, "/").await, "Some(20)", "{call:?}");
+            }
+        }
+    }
+}
