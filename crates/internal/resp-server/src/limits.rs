@@ -70,8 +70,7 @@ pub(crate) const SCRIPT_STACK_BYTES: usize = 8 << 20;
 /// Most instructions of one script. Locks and rate limiters need less than a thousand.
 pub(crate) const SCRIPT_INSTRUCTIONS_MAX: u32 = 5_000_000;
 
-/// How long a script may run, not counting its waits for replies. It stops scripts whose few
-/// instructions work on large strings.
+/// The processor time of one script. It stops scripts whose few instructions work on large strings.
 pub(crate) const SCRIPT_COMPUTE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Most commands of one script. Each write waits for the other nodes, and so do the next scripts.

@@ -1,4 +1,5 @@
-//! What differs between operating systems: Unix sockets, and the limit for open files.
+//! What differs between operating systems: Unix sockets, the limit for open files, and the time of a
+//! thread.
 
 #[cfg(not(unix))]
 pub(crate) use other::*;
@@ -11,8 +12,10 @@ mod unix {
     use std::io::{self, ErrorKind};
     use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
     use std::path::{Path, PathBuf};
+    use std::time::Duration;
 
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    use rustix::time::{ClockId, clock_gettime};
     use tokio::net::{UnixSocket, UnixStream};
 
     /// The owner and the group may connect.
@@ -66,12 +69,19 @@ mod unix {
         let raise = || setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum });
         if raised > current && raise().is_ok() { raised } else { current }
     }
+
+    /// The processor time that this thread has got.
+    pub(crate) fn thread_time() -> Duration {
+        clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    }
 }
 
 #[cfg(not(unix))]
 mod other {
     use std::io::{self, ErrorKind};
     use std::path::Path;
+    use std::sync::LazyLock;
+    use std::time::{Duration, Instant};
 
     use tokio::net::TcpStream;
 
@@ -90,5 +100,11 @@ mod other {
     /// Sockets do not count as open files here.
     pub(crate) fn allow_open_files(wanted: u64) -> u64 {
         wanted
+    }
+
+    /// The standard library does not read the time of a thread, so all time counts.
+    pub(crate) fn thread_time() -> Duration {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed()
     }
 }

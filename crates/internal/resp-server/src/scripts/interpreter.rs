@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
@@ -14,6 +14,7 @@ use super::{Limit, ScriptError, json, patterns, values};
 use crate::limits::{
     IDLE_LUA_BYTES_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
 };
+use crate::system::thread_time;
 
 const SANDBOX: &str = include_str!("sandbox.lua");
 
@@ -49,20 +50,17 @@ struct State {
 /// What the running script has used.
 pub(super) struct Meter {
     instructions: Cell<u32>,
-    /// When the script would have begun if it had never waited for a reply.
-    began: Cell<Instant>,
+    /// The [`thread_time`] at its beginning, moved on by its waits for replies.
+    began: Cell<Duration>,
+    /// It cannot reach its limit of time before this. Reading the time of a thread is a system call.
+    safe_until: Cell<Instant>,
     /// Once this is set, every check fails. So `pcall` cannot keep the script running.
     reached: Cell<Option<Limit>>,
 }
 
 impl Interpreter {
     pub(super) fn new(port: Port) -> Self {
-        let meter = Meter {
-            instructions: Cell::new(0),
-            began: Cell::new(Instant::now()),
-            reached: Cell::new(None),
-        };
-        Self { port: Rc::new(port), meter: Rc::new(meter), state: None }
+        Self { port: Rc::new(port), meter: Rc::new(Meter::new()), state: None }
     }
 
     pub(super) fn run(&mut self, task: &Task) -> Result<Reply, ScriptError> {
@@ -154,9 +152,19 @@ fn raised(value: Value) -> Result<Reply, ScriptError> {
 }
 
 impl Meter {
+    fn new() -> Self {
+        Self {
+            instructions: Cell::new(0),
+            began: Cell::new(thread_time()),
+            safe_until: Cell::new(Instant::now()),
+            reached: Cell::new(None),
+        }
+    }
+
     fn reset(&self) {
         self.instructions.set(0);
-        self.began.set(Instant::now());
+        self.began.set(thread_time());
+        self.safe_until.set(Instant::now() + SCRIPT_COMPUTE_TIME_MAX);
         self.reached.set(None);
     }
 
@@ -175,8 +183,11 @@ impl Meter {
         if self.instructions.get() > SCRIPT_INSTRUCTIONS_MAX {
             return Err(self.stop(Limit::Instructions));
         }
-        if self.began.get().elapsed() > SCRIPT_COMPUTE_TIME_MAX {
-            return Err(self.stop(Limit::Time));
+        let now = Instant::now();
+        if now > self.safe_until.get() {
+            let used = thread_time().saturating_sub(self.began.get());
+            let left = SCRIPT_COMPUTE_TIME_MAX.checked_sub(used);
+            self.safe_until.set(now + left.ok_or_else(|| self.stop(Limit::Time))?);
         }
         Ok(())
     }
@@ -194,10 +205,10 @@ fn command_function(lua: &Lua, port: Rc<Port>, meter: Rc<Meter>) -> mlua::Result
         let Some(request) = values::to_request(&arguments)? else {
             return Err(meter.stop(Limit::Size));
         };
-        let sent = Instant::now();
+        let sent = thread_time();
         // Without a reply, the client has its error already, and nobody learns this one.
         let reply = port.call(request).ok_or_else(|| meter.stop(Limit::Commands))?;
-        meter.began.set(meter.began.get() + sent.elapsed());
+        meter.began.set(meter.began.get() + thread_time().saturating_sub(sent));
         values::from_reply(lua, reply)
     })
 }

@@ -1,7 +1,10 @@
 //! A script reaches nothing but keys, and cannot hold up its node.
 
+use std::time::Duration;
+
+use test_support::process::Signal;
 use test_support::resp::Reply;
-use test_support::wait::wait_until;
+use test_support::wait::{run_for, wait_until};
 
 use super::support::{Node, eval, expect};
 
@@ -127,6 +130,27 @@ fn few_instructions_on_large_strings_are_stopped_by_their_time() {
         assert!(reply.is_error("ERR the script was stopped: it may compute for 2s"), "{reply}");
         assert_eq!(eval(client, "return #('x'):rep(2e6)", "0"), Reply::Integer(2_000_000));
     }
+}
+
+/// A pause stands for a machine that gives the node no processor.
+#[test]
+#[ignore = "pauses for 2 s; `cargo x ci test` runs it"]
+fn time_that_the_node_does_not_get_does_not_count_against_a_script() {
+    let node = Node::alone(&[]);
+    let [mut busy, mut other] = [(); 2].map(|()| node.client());
+    // A new key without an expiry would not outlast the pause.
+    let script = "redis.call('SET', 'state', 'busy', 'EX', 3600)
+        while redis.call('GET', 'state') == 'busy' do
+            local text = ('1'):rep(1e6) for _ = 1, 20 do tonumber(text) end
+        end
+        return 'done'";
+    busy.send(["EVAL", script, "0"]).unwrap();
+    wait_until("it has begun", || other.run("GET state").unwrap() == Reply::bulk("busy")).unwrap();
+    node.process.pause().unwrap();
+    run_for(Duration::from_millis(2_100));
+    node.process.signal(Signal::CONT).unwrap();
+    expect(&mut other, &[("SET state over", "OK")]);
+    assert_eq!(busy.read().unwrap(), Reply::bulk("done"));
 }
 
 /// The node has one thread for its clients.
