@@ -39,7 +39,7 @@
 mod browser;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 pub use self::browser::Browser;
@@ -109,8 +109,9 @@ pub async fn cluster<const N: usize>() -> Result<[Replica; N], StartError> {
 pub async fn cluster_with<const N: usize>(settings: &str) -> Result<[Replica; N], StartError> {
     // The system chooses each port when the node starts. Until then, an unused port is the
     // placeholder. One of two nodes knows the other's address, which is enough for a connection.
+    let ip = own_loopback_ip();
     let mut members: BTreeMap<String, SocketAddr> =
-        (1..).take(N).map(|port| (format!("n{port}"), ([127, 0, 0, 1], port).into())).collect();
+        (1..).take(N).map(|port| (format!("n{port}"), (ip, port).into())).collect();
     let mut nodes = Vec::new();
     for secrets in Secrets::generate(&Config::local(&members, settings)?)? {
         let name = secrets.identity.name().to_string();
@@ -124,13 +125,24 @@ pub async fn cluster_with<const N: usize>(settings: &str) -> Result<[Replica; N]
     Ok(nodes.try_into().expect("one node for each member"))
 }
 
+/// The nodes keep dialling one that has ended, and the system may give its port to another test. With
+/// an address of its own, the cluster never reaches that test. Only Linux has such addresses.
+fn own_loopback_ip() -> Ipv4Addr {
+    if !cfg!(target_os = "linux") {
+        return Ipv4Addr::LOCALHOST;
+    }
+    let random = getrandom::u32().unwrap_or_default().to_be_bytes();
+    let [_, second, third, fourth] = random.map(|byte| byte.clamp(1, 254));
+    Ipv4Addr::new(127, second, third, fourth)
+}
+
 /// The timeout is real time, because a paused clock jumps while datagrams are on their way.
 async fn await_connections(nodes: &[Replica], timeout: Duration) {
     let started = Instant::now();
     while let Some(node) = nodes.iter().find(|node| !is_connected(node)) {
         assert!(
             started.elapsed() < timeout,
-            "{} has not reached the other nodes in {timeout:?} ({}). Check that UDP works on 127.0.0.1.",
+            "{} has not reached the other nodes in {timeout:?} ({}). Check that UDP works on loopback.",
             node.name(),
             node.health()
         );
@@ -156,6 +168,16 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn another_test_cannot_get_the_address_of_a_node() {
+        let [first, second] = cluster().await.unwrap();
+        for node in [first, second] {
+            let ip = node.local_addr().ip();
+            assert!(ip.is_loopback() && ip != Ipv4Addr::LOCALHOST, "{ip}");
+        }
+    }
 
     #[tokio::test]
     #[should_panic = "n1 has not reached the other nodes"]

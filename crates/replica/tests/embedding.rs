@@ -12,6 +12,7 @@ use replica::config::generate_secret;
 use replica::testing::Browser;
 use replica::{Config, Replica, Session, SessionLayer};
 use tempfile::NamedTempFile;
+use test_support::ports::free_udp_ports;
 use test_support::wait::TIMEOUT;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -51,8 +52,9 @@ impl Log {
 /// The first node of a cluster.
 async fn start() -> Replica {
     let text = format!(
-        "node = {{ name = 'n1', listen = '127.0.0.1:0' }}
+        "node = {{ name = 'n1', listen = '{}' }}
          cluster = {{ secret = '{}', seeds = [] }}",
+        free_udp_ports(1).unwrap()[0],
         generate_secret()
     );
     let node = Replica::start(Config::from_toml(&text, ".").unwrap()).await.unwrap();

@@ -234,7 +234,7 @@ impl Config {
 
     #[cfg(feature = "local")]
     fn local_defaults(members: &BTreeMap<String, SocketAddr>) -> Text {
-        let ip = members.values().next().map_or([127, 0, 0, 1].into(), SocketAddr::ip);
+        let ip = members.values().next().map_or_else(|| [127, 0, 0, 1].into(), SocketAddr::ip);
         let ack = if members.len() == 1 { "local" } else { "one" };
         let members: Vec<String> =
             members.iter().map(|(name, address)| format!("{name} = \"{address}\"")).collect();
