@@ -31,13 +31,11 @@ pub(crate) use source::Source;
 
 /// `run`
 pub(crate) fn run(args: &RunArgs) -> Result<ExitCode> {
-    log::start(args.log)?;
-    let status = run_to_end(args).unwrap_or_else(|failure| {
-        log::print(error_lines(&*failure));
+    let log = log::Log::start(args.log);
+    Ok(run_to_end(args).unwrap_or_else(|failure| {
+        log.print(&error_lines(&*failure));
         ExitCode::FAILURE
-    });
-    log::flush();
-    Ok(status)
+    }))
 }
 
 fn run_to_end(args: &RunArgs) -> Result<ExitCode> {
@@ -66,7 +64,7 @@ fn threads_for(config: &Config) -> Builder {
 }
 
 async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitCode> {
-    let signalled = Box::pin(shutdown_signal_with(log::flush));
+    let signalled = Box::pin(shutdown_signal_with(log::finish));
     let Loaded { config, is_alone } = loaded;
     let program = app.program(&config);
     let config = config.for_program(program);
@@ -103,9 +101,5 @@ async fn print_when_ready(replica: Replica, http: SocketAddr, resp: Option<RespA
     let resp = resp.map(|address| format!(" resp={address}")).unwrap_or_default();
     let line = format!("ready http={http} quic={quic} name={name}{resp}");
     // Standard output may be stuck too.
-    tokio::task::spawn_blocking(move || {
-        // A script that waits for this line then finds the log of the start.
-        log::flush();
-        print_line(&line);
-    });
+    tokio::task::spawn_blocking(move || print_line(&line));
 }

@@ -21,7 +21,7 @@ pub(super) fn end_with_stdin() {
     std::thread::spawn(|| {
         // An error also means that the input is gone.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-        super::log::flush();
+        super::log::finish();
         process::exit(STATUS_ABANDONED)
     });
 }
