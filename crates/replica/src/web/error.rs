@@ -1,7 +1,6 @@
 //! HTTP responses for errors: status, message and `Retry-After`. Caches must not store them. Also
 //! the request details that the application gets to render them.
 
-use std::fmt::Write as _;
 use std::sync::{Arc, Weak};
 
 use axum::Extension;
@@ -12,6 +11,7 @@ use axum::http::header::{
 };
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::UnavailableReason;
 use session::EditError;
 
@@ -186,15 +186,9 @@ impl FailedRequest {
 }
 
 pub(super) fn percent_encode(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            write!(encoded, "%{byte:02X}").expect("writing to a string cannot fail");
-        }
-    }
-    encoded
+    const ENCODED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 /// True if this value of the header `Accept` names the media type.
