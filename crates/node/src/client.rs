@@ -1,15 +1,15 @@
 //! Sends one HTTP request to a node on a new connection, with limits for time and size.
 
+use std::error::Error as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::{Request, Response};
+use axum::http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
 use thiserror::Error;
-use tokio::net::TcpStream;
 
 /// Maximum size of a response body, in bytes. The pages of a node are much smaller.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -19,10 +19,10 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum ClientError {
     /// The node has not received the request.
     #[error("cannot be reached ({0})")]
-    Connect(std::io::Error),
+    Connect(String),
     /// The node may have handled the request.
     #[error("closed the connection ({0})")]
-    Broken(hyper::Error),
+    Broken(String),
     /// The node may have handled the request.
     #[error("sent a response that is invalid or too long ({0})")]
     Body(Box<dyn std::error::Error + Send + Sync>),
@@ -50,26 +50,21 @@ pub(crate) async fn send(
 
 async fn exchange(
     node: SocketAddr,
-    request: Request<Bytes>,
+    mut request: Request<Bytes>,
 ) -> Result<Response<Bytes>, ClientError> {
-    let stream = TcpStream::connect(node).await.map_err(ClientError::Connect)?;
-    let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(ClientError::Broken)?;
-    let exchange = async move {
-        let answer = sender.send_request(request.map(Full::new)).await;
-        let (head, body) = answer.map_err(ClientError::Broken)?.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(ClientError::Body)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    tokio::pin!(exchange);
-    // The connection is driven here instead of in a task, so that it ends with the request.
-    tokio::select! {
-        answer = &mut exchange => answer,
-        ended = connection => match ended {
-            Ok(()) => exchange.await,
-            Err(error) => Err(ClientError::Broken(error)),
-        },
-    }
+    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    let uri = Uri::builder().scheme("http").authority(node.to_string()).path_and_query(path);
+    *request.uri_mut() = uri.build().map_err(|error| ClientError::Connect(error.to_string()))?;
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let answer = client.request(request.map(Full::new)).await.map_err(|error| {
+        // The outer errors name only the step that has failed.
+        let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        let cause = causes.last().unwrap_or(&error).to_string();
+        if error.is_connect() { ClientError::Connect(cause) } else { ClientError::Broken(cause) }
+    })?;
+    let (head, body) = answer.into_parts();
+    let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(ClientError::Body)?;
+    Ok(Response::from_parts(head, body.to_bytes()))
 }
 
 /// Sends a GET request.
@@ -79,10 +74,7 @@ pub(crate) async fn get(
     time_limit: Duration,
 ) -> Result<Response<Bytes>, ClientError> {
     let mut request = Request::new(Bytes::new());
-    *request.uri_mut() = axum::http::Uri::from_static(path);
-    if let Ok(host) = node.to_string().parse() {
-        request.headers_mut().insert(axum::http::header::HOST, host);
-    }
+    *request.uri_mut() = Uri::from_static(path);
     send(node, request, time_limit).await
 }
 
