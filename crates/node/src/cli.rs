@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
@@ -193,8 +194,8 @@ pub(crate) struct ModeArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) backups: u64,
     /// How long to wait until all sessions have moved
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = crate::seconds::parse)]
-    pub(crate) wait: u64,
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = humantime::parse_duration)]
+    pub(crate) wait: Duration,
     #[command(flatten)]
     pub(crate) operate: OperateArgs,
 }
@@ -219,8 +220,8 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     pub(crate) yes: bool,
     /// How long to wait until all sessions are back
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = crate::seconds::parse)]
-    pub(crate) wait: u64,
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = humantime::parse_duration)]
+    pub(crate) wait: Duration,
     #[command(flatten)]
     pub(crate) operate: OperateArgs,
 }

@@ -9,7 +9,6 @@
 //! demo      a local cluster: processes, a web page, a load balancer
 //! operate   operator commands over the QUIC port
 //! client    HTTP requests to a node
-//! seconds   times in arguments
 //! version   the text of `--version`
 //! ```
 
@@ -20,7 +19,6 @@ mod demo;
 mod dispatch;
 mod operate;
 mod run;
-mod seconds;
 mod version;
 
 use std::io::{self, Write as _};

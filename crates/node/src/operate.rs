@@ -182,7 +182,7 @@ pub(crate) fn set_mode(args: &ModeArgs) -> Result<ExitCode> {
         ask(operator, &Request::Resize { copies }).await?;
         let unfinished = "the change was accepted, but has not finished";
         // The node may not have heard of the change yet.
-        let status = await_status(operator, Duration::from_secs(args.wait), unfinished, |status| {
+        let status = await_status(operator, args.wait, unfinished, |status| {
             status["backups"] == backups && status["is_in_transition"] == false
         })
         .await?;

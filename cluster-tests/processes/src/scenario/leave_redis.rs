@@ -140,7 +140,7 @@ fn make_mistakes(run: &ScenarioRun<'_>, application: Application) -> Result<()> 
     let (mut visits, refusals) = in_background(1, visit_forgotten, || {
         stores.expect_refusal("move-in", "other clients still use")?;
         stores.expect_refusal(
-            "move-in --watch 3 --ignore-clients --accept-loss",
+            "move-in --watch 3s --ignore-clients --accept-loss",
             "point that instance",
         )
     });
@@ -202,7 +202,7 @@ fn switch_under_load(run: &ScenarioRun<'_>, application: Application) -> Result<
         observe("on Redis")?;
         switch_to(&new)?;
         drop(old);
-        stores.operate("move-in --watch 1")?;
+        stores.operate("move-in --watch 1s")?;
         observe("after move-in")?;
         stores.operate("move-back --watch 0 --delete-stale")?;
         observe("after move-back")?;

@@ -1,7 +1,6 @@
 //! `restore`, and what `status` says about sessions that are set aside.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use replica::operate::Request;
 use serde_json::Value;
@@ -41,7 +40,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> Result<ExitCode> {
         }
         ask(operator, &Request::Restore).await?;
         let unfinished = "the restore was accepted, but has not finished";
-        await_status(operator, Duration::from_secs(args.wait), unfinished, |status| {
+        await_status(operator, args.wait, unfinished, |status| {
             let is_ready = status["state"] == "ready" || status["state"] == "degraded";
             is_ready && status["restore"].is_null()
         })

@@ -50,8 +50,8 @@ struct CommonArgs {
     #[arg(long = "ignore-node", value_name = "NAME")]
     ignored_nodes: Vec<String>,
     /// How long to watch the Redis for other clients [default: 10s]
-    #[arg(long, value_name = "TIME", value_parser = crate::seconds::parse)]
-    watch: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    watch: Option<Duration>,
     /// Print the plan and change no key; fails if the move would be refused
     #[arg(long)]
     dry_run: bool,
@@ -85,8 +85,8 @@ impl CommonArgs {
             accepts_loss: self.accept_loss,
             ..Move::new(to)
         };
-        if let Some(seconds) = self.watch {
-            request.watch = Duration::from_secs(seconds);
+        if let Some(watch) = self.watch {
+            request.watch = watch;
         }
         request
     }

@@ -137,7 +137,7 @@ impl Move {
             ("accept-loss", self.accepts_loss.to_string()),
             ("delete-stale", self.deletes_stale.to_string()),
             ("dry-run", self.is_dry_run.to_string()),
-            ("watch", self.watch.as_secs().to_string()),
+            ("watch", self.watch.as_millis().div_ceil(1_000).to_string()),
         ];
         pairs.extend(self.patterns.iter().map(|it| ("match", it.clone())));
         pairs.extend(self.databases.iter().map(|it| ("database", it.to_string())));

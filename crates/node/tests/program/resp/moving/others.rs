@@ -130,7 +130,7 @@ fn after_a_move_in_of_the_release_before_only_the_prefixes_of_the_nodes_move_bac
             run_for(Duration::from_millis(20));
         }
     };
-    in_background(1, read, || succeed(&shared.node, "move-back --delete-stale --watch 2"));
+    in_background(1, read, || succeed(&shared.node, "move-back --delete-stale --watch 2s"));
     shared.assert_all_is_back();
 }
 
@@ -248,8 +248,8 @@ fn a_key_that_another_client_of_the_prefix_has_deleted_does_not_return() {
     succeed(&node, "move-in");
     expect_at(redis.address, &[("DEL lock:theirs", "1")]);
     beside_client(&redis, &["GET lock:other"], || {
-        assert_has(&fail(&node, "move-back --watch 1"), &["1 string \"lock:*\""]);
-        succeed(&node, "move-back --watch 1 --accept-loss");
+        assert_has(&fail(&node, "move-back --watch 1s"), &["1 string \"lock:*\""]);
+        succeed(&node, "move-back --watch 1s --accept-loss");
     });
     expect_at(redis.address, &[("MGET lock:ours lock:theirs", "[a nil]")]);
 }
@@ -257,7 +257,7 @@ fn a_key_that_another_client_of_the_prefix_has_deleted_does_not_return() {
 #[test]
 #[ignore = "needs redis-server; `cargo x ci test` runs it"]
 fn the_watch_sees_the_key_of_a_script_and_takes_no_other_argument_for_a_key() {
-    const MOVE_IN: &str = "move-in --ignore-clients --watch 1";
+    const MOVE_IN: &str = "move-in --ignore-clients --watch 1s";
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
     expect(&mut node.client(), &[("SET sess:1 ada", "OK")]);

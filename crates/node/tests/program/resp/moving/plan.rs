@@ -82,7 +82,7 @@ fn health_checks_and_the_nodes_themselves_are_no_other_clients() {
             run_for(Duration::from_millis(100));
         }
     };
-    let (_, report) = in_background(1, use_redis, || succeed(&node, "move-in --watch 1"));
+    let (_, report) = in_background(1, use_redis, || succeed(&node, "move-in --watch 1s"));
     assert_has(&report, &["no other client has used the Redis"]);
 }
 
@@ -102,7 +102,7 @@ fn the_watch_of_a_busy_redis_ends_early_and_ignores_a_cache_if_told_so() {
         }
     };
     let (_, report) = in_background(1, cache, || {
-        let mover = Process::start(&mut beside(&node, "move-in --watch 86400 --ignore-clients"));
+        let mover = Process::start(&mut beside(&node, "move-in --watch 86400s --ignore-clients"));
         mover.unwrap().wait_for_line("the cluster has the keys").unwrap()
     });
     assert_has(&report, &["moved 1 keys"]);
