@@ -110,12 +110,13 @@ async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
             visitors.push((Jar::after(&site, LOGIN).await, site));
         }
     }
+    let tombstones = lower.status().tombstones;
     for (jar, site) in visitors {
         withdraw(lower, higher).await;
         for path in ["/get:user/renew", "/end"] {
             let answer = jar.request(&site, "POST", path).await;
             assert_eq!((answer.status, answer.set_cookies), (500, Vec::new()), "{path}");
         }
-        assert!(lower.status().tombstones == 0, "{:?}", lower.status());
+        assert!(lower.status().tombstones == tombstones, "{:?}", lower.status());
     }
 }

@@ -89,7 +89,12 @@ impl Config {
 
             "session.idle_timeout" => duration(session.idle_timeout),
             "session.anonymous_idle_timeout" => duration(session.anonymous_idle_timeout),
-            "session.absolute_timeout" => duration(session.absolute_timeout),
+            "session.absolute_timeout" if session.is_absolute_timeout_set => {
+                duration(session.absolute_timeout)
+            }
+            "session.absolute_timeout" => {
+                format!("({}; none for the stores)", duration(session.absolute_timeout))
+            }
             "session.max_per_user" => session.max_per_user?.to_string(),
             "session.at_max" => choice(session.at_max),
             "session.attributes_max" => session.limits.attributes_max.to_string(),

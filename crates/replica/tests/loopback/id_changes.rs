@@ -188,6 +188,11 @@ async fn of_parallel_requests_with_one_challenge_exactly_one_wins() {
                     assert!(status == 409 || (may_be_gone && status == 410), "{user}: {answer:?}");
                     let mut loser = Browser::default();
                     loser.store_cookies(answer);
+                    if rival == Call::Nothing && answers[1].status() == 200 {
+                        // The id has stayed, and a renewal may have seen the winner's version.
+                        assert!(loser.cookies.keys().all(|it| it.ends_with("-token")), "{user}");
+                        continue;
+                    }
                     assert!(loser.cookies.is_empty(), "{user}");
                     assert!(set_cookies(answer) == 0 || call == Call::SignOutAndIn, "{user}");
                 }

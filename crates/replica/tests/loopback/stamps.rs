@@ -359,7 +359,9 @@ async fn a_slow_check_in_another_tab_undoes_neither_a_change_nor_a_new_login() {
             }
             steps.wait().await;
             let answer = tab.await.unwrap();
-            assert_eq!((answer.status(), set_cookies(&answer)), (StatusCode::UNAUTHORIZED, 0));
+            // For a few seconds after a new id, the browser is told to repeat the request.
+            assert!(matches!(answer.status().as_u16(), 307 | 401), "{answer:?}");
+            assert_eq!(set_cookies(&answer), 0);
             ada.ok(&apps[1], "/check/two").await;
             closed(&ada).ok(&apps[2], "/check/two").await;
         }

@@ -269,5 +269,6 @@ async fn the_port_deletes_no_key() {
     keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
     split.withdraw().await;
     assert!(keys.delete(key).await.is_err());
-    assert!(keys.get(key).await.unwrap().is_some());
+    assert!(keys.get(key).await.is_err(), "the other side may have changed it");
+    assert_eq!((split.lower.status().sessions, split.lower.status().tombstones), (1, 0));
 }

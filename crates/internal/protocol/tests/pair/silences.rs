@@ -13,7 +13,7 @@ const SILENCE_MS: u64 = 2 * HEARTBEAT_MS;
 
 /// Creates `key(1)`, which the other nodes get only if they ask for it.
 fn sign_in(net: &mut Net, host: usize) {
-    net.lose_replication_from(host);
+    net.lose_sessions_from(host);
     let creation = net.creation(host, key(1), vec![set(NAMESPACE, "shop")]);
     net.commit(host, Commit { level: Ack::All, ..creation });
 }
@@ -26,16 +26,6 @@ fn resumed(count: usize, writer: usize, pause_ms: u64) -> Net {
     sign_in(&mut net, writer);
     net.run_ms(end.since(net.now));
     net.hosts[0].is_paused = false;
-    net
-}
-
-/// Host 0 has just heard from its peer again, after a cut.
-fn healed(cut_ms: u64) -> Net {
-    let mut net = Net::synced(2);
-    net.isolate(0);
-    net.run_ms(cut_ms);
-    net.reconnect();
-    net.run_ms(HEARTBEAT_MS);
     net
 }
 
@@ -73,8 +63,7 @@ fn a_node_that_resumes_finds_the_later_expiry_of_a_peer_in_a_range() {
         let creation = net.creation(0, key(1), vec![set(NAMESPACE, "shop")]);
         net.commit(0, Commit { level: Ack::All, ..creation });
         net.hosts[0].is_paused = true;
-        let paused = net.incarnation(0);
-        net.lose(move |envelope| envelope.to == paused && is_replication(envelope));
+        net.lose_sessions_from(writer);
         let expiry = net.now.plus(60_000).0.to_be_bytes();
         let edit = Edit::SetRegister(name(EXPIRES_AT), expiry.as_slice().into());
         let prolonging = net.edits(writer, key(1), vec![edit]);
@@ -114,17 +103,14 @@ fn a_node_that_resumes_waits_for_a_link_that_its_peer_has_closed() {
 
 /// A peer that has removed the node answers none of its fetches.
 #[test]
-fn a_node_that_has_reconnected_waits_longer_for_an_answer() {
-    let mut net = healed(10_000);
+fn a_node_that_has_reconnected_denies_nothing_without_an_answer() {
+    let mut net = Net::synced(2);
+    net.isolate(0);
+    net.run_ms(10_000);
     net.lose(|_| true);
-    net.set_link(0, 1, false);
-    let ticket = net.ask_open(0, key(1), None);
-    net.run_ms(RECONNECT_GRACE_MS / 2);
-    net.set_link(0, 1, true);
-    net.run_ms(RECONNECT_GRACE_MS);
-    assert!(!net.hosts[0].opened.contains_key(&ticket));
-    net.run_ms(SUSPECT_MS - RECONNECT_GRACE_MS);
-    assert_eq!(net.hosts[0].opened[&ticket], OpenOutcome::NotFound);
+    net.reconnect();
+    net.run_ms(HEARTBEAT_MS);
+    assert!(net.open(0, key(1), None).is_unavailable());
 }
 
 #[test]

@@ -199,7 +199,7 @@ fn no_touch_waits_once_a_test_has_moved_the_clock() {
     net.create_everywhere(0, key(2));
     pause(&mut net);
     let now = read(&mut net, key(1));
-    net.drive(0, |node| node.handle_skipped_time(now));
+    net.drive(0, |node| node.hurry_touches(now));
     assert_eq!(net.count(is_deltas), 2);
     read(&mut net, key(2));
     assert_eq!(net.count(is_deltas), 4);

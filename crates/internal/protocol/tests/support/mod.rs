@@ -227,6 +227,15 @@ impl Net {
         self.lose(move |envelope| envelope.from == sender && is_replication(envelope));
     }
 
+    /// This host's sessions reach only those who fetch them. Comparisons begin, and never end.
+    pub(crate) fn lose_sessions_from(&mut self, host: usize) {
+        let sender = self.incarnation(host);
+        self.lose(move |envelope| {
+            let is_list = matches!(envelope.message, Message::List { .. });
+            envelope.from == sender && (is_deltas(envelope) || is_list)
+        });
+    }
+
     pub(crate) fn lose_nothing(&mut self) {
         self.loses = None;
     }
