@@ -250,7 +250,7 @@ fn a_comparison_from_before_the_pause_does_not_count() {
     net.lose(is_replication);
     net.run_ms(TICK_MS);
     net.inject(1, 0, Message::Same { round });
-    net.lose_sessions_from(1);
+    net.lose_sessions_to(0);
     assert!(reads_write(&mut net, 0, key(1)));
 }
 

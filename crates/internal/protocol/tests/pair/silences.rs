@@ -11,9 +11,9 @@ use crate::support::{Net, is_replication, key, name, set};
 /// The shortest silence that a node always notices.
 const SILENCE_MS: u64 = 2 * HEARTBEAT_MS;
 
-/// Creates `key(1)`, which the other nodes get only if they ask for it.
+/// Creates `key(1)`, which host 0 gets only if it asks for it.
 fn sign_in(net: &mut Net, host: usize) {
-    net.lose_sessions_from(host);
+    net.lose_sessions_to(0);
     let creation = net.creation(host, key(1), vec![set(NAMESPACE, "shop")]);
     net.commit(host, Commit { level: Ack::All, ..creation });
 }
@@ -63,7 +63,7 @@ fn a_node_that_resumes_finds_the_later_expiry_of_a_peer_in_a_range() {
         let creation = net.creation(0, key(1), vec![set(NAMESPACE, "shop")]);
         net.commit(0, Commit { level: Ack::All, ..creation });
         net.hosts[0].is_paused = true;
-        net.lose_sessions_from(writer);
+        net.lose_sessions_to(0);
         let expiry = net.now.plus(60_000).0.to_be_bytes();
         let edit = Edit::SetRegister(name(EXPIRES_AT), expiry.as_slice().into());
         let prolonging = net.edits(writer, key(1), vec![edit]);
@@ -103,14 +103,16 @@ fn a_node_that_resumes_waits_for_a_link_that_its_peer_has_closed() {
 
 /// A peer that has removed the node answers none of its fetches.
 #[test]
-fn a_node_that_has_reconnected_denies_nothing_without_an_answer() {
+fn a_node_that_has_reconnected_waits_longer_for_an_answer() {
     let mut net = Net::synced(2);
     net.isolate(0);
     net.run_ms(10_000);
     net.lose(|_| true);
     net.reconnect();
     net.run_ms(HEARTBEAT_MS);
-    assert!(net.open(0, key(1), None).is_unavailable());
+    let ticket = net.ask_open(0, key(1), None);
+    net.run_ms(RECONNECT_GRACE_MS * 3 / 2);
+    assert!(!net.hosts[0].opened.contains_key(&ticket), "{:?}", net.hosts[0].opened);
 }
 
 #[test]

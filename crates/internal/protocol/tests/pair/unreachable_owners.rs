@@ -71,7 +71,7 @@ fn an_owner_serves_if_a_needed_link_reconnects_within_the_grace_period() {
     let (open, edit) = (net.ask_open(1, key(1), Some(seen.clone())), ask_edit(&mut net, 1, &seen));
     net.run_ms(LINK_MS);
     assert!(net.hosts[1].opened.is_empty(), "a is about to come back");
-    net.lose_sessions_from(0);
+    net.lose_sessions_to(1);
     net.set_link(0, 1, true);
     let OpenOutcome::Session { session, lost } = net.opened(1, open) else { panic!("no session") };
     assert!(session.version.covers_all(&seen) && lost.is_empty());
@@ -120,6 +120,7 @@ fn an_idle_copy_is_not_refused_during_a_reconnect() {
     net.set_link(0, 1, false);
     let ticket = net.ask_open(1, key(1), None);
     net.run_ms(LINK_MS);
+    net.lose_sessions_to(1);
     net.set_link(0, 1, true);
     assert!(matches!(net.opened(1, ticket), OpenOutcome::Session { .. }));
 }

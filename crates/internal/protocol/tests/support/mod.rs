@@ -227,12 +227,12 @@ impl Net {
         self.lose(move |envelope| envelope.from == sender && is_replication(envelope));
     }
 
-    /// This host's sessions reach only those who fetch them. Comparisons begin, and never end.
-    pub(crate) fn lose_sessions_from(&mut self, host: usize) {
-        let sender = self.incarnation(host);
+    /// This host gets only the sessions that it fetches. Its comparisons begin, and never end.
+    pub(crate) fn lose_sessions_to(&mut self, host: usize) {
+        let receiver = self.incarnation(host);
         self.lose(move |envelope| {
             let is_list = matches!(envelope.message, Message::List { .. });
-            envelope.from == sender && (is_deltas(envelope) || is_list)
+            envelope.to == receiver && (is_deltas(envelope) || is_list)
         });
     }
 
