@@ -40,10 +40,11 @@ impl<'a> Borrower<'a> {
     }
 
     /// True if `own` and the stores have changed. A node that has kept its sessions needs no log for
-    /// them, and has no memory for another.
+    /// them, and has no memory for another. A node with a fixed name borrows nothing: the lender could
+    /// later start without it, and miss its logouts.
     // Rule free-logs-are-borrowed (J12).
     pub(super) fn borrow_free_logs(mut self, own: &mut OwnLog, folder: &Folder) -> bool {
-        if self.stores.sessions() > 0 {
+        if self.stores.sessions() > 0 || !folder.is_latest_free {
             return false;
         }
         let mut has_borrowed = false;

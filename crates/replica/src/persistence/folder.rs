@@ -54,6 +54,8 @@ pub(crate) struct Folder {
     unsaved_key: Option<[u8; 32]>,
     /// True while the log has lost its name, and a power loss could still undo that.
     is_retiring: bool,
+    /// True if the node has taken this folder because no free one was written later.
+    pub(super) is_latest_free: bool,
 }
 
 struct Lock {
@@ -136,6 +138,7 @@ impl Folder {
             lock: None,
             unsaved_key: None,
             is_retiring: false,
+            is_latest_free: false,
         }
     }
 

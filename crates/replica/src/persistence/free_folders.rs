@@ -32,7 +32,10 @@ pub(crate) fn take_latest_free(dir: &Path, keys: &TokenKeys) -> Option<Folder> {
         }
     }
     folders.sort_by_cached_key(|folder| Reverse(rank(folder, &written, keys)));
-    folders.into_iter().find_map(|mut folder| folder.lock().is_ok().then_some(folder))
+    let mut latest =
+        folders.into_iter().find_map(|mut folder| folder.lock().is_ok().then_some(folder))?;
+    latest.is_latest_free = true;
+    Some(latest)
 }
 
 /// A node that leaves empties its log as it exits, which is after the members that stay have logged

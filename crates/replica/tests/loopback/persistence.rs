@@ -219,9 +219,7 @@ async fn nodes_that_crash_together_wait_for_each_other() {
     let mut visitors = Visitors::arrive(cluster.app(1)).await;
     visitors.find_all(cluster.apps()).await;
     cluster.crash_together(&[1, 2, 3]);
-    // On a shared volume, the others would read this folder.
-    let [folder, out_of_reach] = ["logs/n2", "n2"].map(|path| cluster.folder.path().join(path));
-    std::fs::rename(&folder, &out_of_reach).unwrap();
+    // They share a volume, but nodes with names borrow no logs.
     cluster.start_node(3).await;
     cluster.start_node(1).await;
     until_health_says(
@@ -229,7 +227,6 @@ async fn nodes_that_crash_together_wait_for_each_other() {
         "waiting for the session logs of n2 to restore the sessions",
     )
     .await;
-    std::fs::rename(&out_of_reach, &folder).unwrap();
     cluster.start_node(2).await;
     cluster.ready().await;
     visitors.find_all(cluster.apps()).await;

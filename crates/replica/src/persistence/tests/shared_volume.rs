@@ -38,8 +38,10 @@ impl Volume {
     fn start(&mut self, name: char) {
         let start = getrandom::u64().unwrap() | 1 << 63;
         let text = name.to_string();
+        let mut folder = Folder::of(self.dir.path(), text.parse().unwrap()).unwrap();
+        folder.is_latest_free = true;
         let (log, shards) = OpenLog::open(LogSettings {
-            folder: Folder::of(self.dir.path(), text.parse().unwrap()).unwrap(),
+            folder,
             keys: Arc::new(ReadMostly::new(keys(&[1]))),
             options: Options {
                 shards: SHARDS,
