@@ -308,6 +308,16 @@ fn a_refusing_node_serves_at_once_and_catches_up_afterwards() {
     assert!(matches!(net.open(0, key(2), None), OpenOutcome::Session { .. }), "a store's read");
 }
 
+/// Tests rule unknown-is-not-absent (V16).
+#[test]
+fn a_refusing_node_calls_no_session_missing() {
+    let mut net = Net::with_session(3);
+    assert_eq!(net.open(0, key(2), None), OpenOutcome::NotFound);
+    let now = net.now;
+    net.drive(0, |node| node.handle_minority(true, now));
+    assert!(net.open(0, key(2), None).is_unavailable());
+}
+
 #[test]
 fn bound_merge_wait_ms() {
     for (other_cluster_until, wait_ms) in [(Time(0), SUSPECT_MS), (Time(u64::MAX), MERGE_WAIT_MS)] {
