@@ -254,7 +254,7 @@ impl SessionLayer {
     /// response is [`OpenError::NoTenant`], HTTP 400, and no handler runs.
     ///
     /// A handler that takes a [`Replica`] gets that of its tenant. All tenants share one route
-    /// cookie.
+    /// cookie. A nested layer needs the same call, or it serves the sessions without a tenant.
     #[must_use]
     pub fn per_tenant(
         mut self,

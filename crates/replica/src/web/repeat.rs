@@ -9,9 +9,7 @@ use crate::limits::REPEAT_PAUSE;
 /// A redirect to the same URL. Pages, forms and scripts follow it with their present cookies.
 pub(super) async fn response(uri: &Uri) -> Response {
     tokio::time::sleep(REPEAT_PAUSE).await;
-    // Relative, because a proxy may have removed a prefix, and a path may begin like another host.
-    let segment = uri.path().rsplit('/').next().unwrap_or_default();
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let redirect = Redirect::temporary(&format!("./{segment}{query}"));
+    // Without a path, because a proxy or a layer may have changed the one that the browser has.
+    let redirect = Redirect::temporary(&format!("?{}", uri.query().unwrap_or_default()));
     ([(CACHE_CONTROL, "no-store")], redirect).into_response()
 }

@@ -331,9 +331,9 @@ async fn a_request_with_an_id_that_was_just_replaced_is_repeated() {
     let app = app(&node);
     for (start, change) in [("/login?user=ada", "/renew"), ("/incr", "/remember")] {
         for (method, path, location, is_nested) in [
-            ("GET", "/", "./", false),
-            ("POST", "/shop/order?item=a/b", "./order?item=a/b", true),
-            ("GET", "//other.example", "./other.example", false),
+            ("GET", "/", "?", false),
+            ("POST", "/shop/order?item=a/b", "?item=a/b", true),
+            ("GET", "//other.example", "?", false),
         ] {
             let account = account(&node, is_nested);
             let mut browser = visited(&app, start).await;

@@ -109,8 +109,14 @@ impl ClientSession {
         let failure = self.commit_with_endings(scope).await.err();
         let mut reply = self.reply(failure.map(|failure| session.note_cause(failure)));
         match scope {
-            // The response of the later sign-in brings the cookies.
-            Scope::All if signs_in && reply.error == Some(SUPERSEDED) => reply.error = None,
+            // The response of the later sign-in brings the cookies. Only a browser shares them.
+            Scope::All
+                if signs_in
+                    && reply.error == Some(SUPERSEDED)
+                    && client.carrier == Carrier::Cookies =>
+            {
+                reply.error = None;
+            }
             Scope::All => reply.has_signed_in = signs_in && reply.error.is_none(),
             Scope::Endings => reply.report = None,
         }
