@@ -36,6 +36,8 @@ pub(super) fn relay(round: &mut Round<'_>, conditions: &Conditions) -> Result<()
     cluster.end(&[last], any_end())?;
     round.users.allow_loss();
 
+    // By default, a node waits while most of its seeds are silent.
+    cluster.set("cluster.expect", 1);
     cluster.start(one_of([previous, stopped()[0]]))?;
     cluster.await_health(RETURN_WITHIN + HEALS_WITHIN)?;
     round.users.check(cluster)?;
