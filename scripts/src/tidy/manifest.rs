@@ -8,7 +8,7 @@ use super::tree::{File, Tree};
 
 /// Each crate of the workspace with the workspace crates that it may use, including tests and
 /// builds. Add a new edge in a separate commit that explains it.
-const EDGES: [(&str, &[&str]); 25] = [
+const EDGES: [(&str, &[&str]); 26] = [
     ("session", &[]),
     ("protocol", &["session"]),
     ("transport", &["support"]),
@@ -33,9 +33,10 @@ const EDGES: [(&str, &[&str]); 25] = [
     ("session-conformance", &[]),
     ("races", &["replica", "replica-stores", "session-conformance"]),
     ("resp", &[]),
-    ("resp-server", &["keyspace", "replica", "resp"]),
+    ("migration", &["keyspace", "replica", "resp"]),
+    ("resp-server", &["keyspace", "migration", "replica", "resp"]),
     ("service", &["replica"]),
-    ("node", &["replica", "resp-server", "service", "transport", "support"]),
+    ("node", &["migration", "replica", "resp-server", "service", "transport", "support"]),
     (
         "processes",
         &[
@@ -72,7 +73,7 @@ const EDGES: [(&str, &[&str]); 25] = [
 ];
 
 /// Folders whose packages have other names, mostly because a name was taken on crates.io.
-const PACKAGES: [(&str, &str); 12] = [
+const PACKAGES: [(&str, &str); 13] = [
     ("session", "replica-session"),
     ("protocol", "replica-protocol"),
     ("transport", "replica-transport"),
@@ -81,6 +82,7 @@ const PACKAGES: [(&str, &str); 12] = [
     ("replica", "replica-sessions"),
     ("keyspace", "replica-keyspace"),
     ("resp", "replica-resp"),
+    ("migration", "replica-migration"),
     ("resp-server", "replica-resp-server"),
     ("service", "replica-service"),
     ("node", "replica-node"),

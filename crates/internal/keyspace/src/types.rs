@@ -30,6 +30,19 @@ pub enum Kind {
     SortedSet,
 }
 
+impl Kind {
+    /// Its name in the reply to `TYPE`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+        }
+    }
+}
+
 /// When a key is to expire. A time in the past deletes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {

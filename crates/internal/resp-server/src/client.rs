@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use keyspace::Key;
+use migration::{Call, Control};
 use replica::keyspace::Keyspace;
 use resp::{
     Command, CommandError, ConnectionCommand, Credentials, KeyCommand, KeyspaceCommand, Protocol,
@@ -19,13 +20,12 @@ use crate::limits::{
     COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, REQUEST_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX,
     TIGHT_IN_FLIGHT_MAX,
 };
-use crate::migration::{self, Call, Control};
 use crate::pipeline::{Job, Pipeline};
 use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
 use crate::transactions::{self, Part};
-use crate::{execute, info};
+use crate::{execute, info, operators, routing};
 
 /// A request that was read, and has not begun.
 struct Waiting {
@@ -130,7 +130,10 @@ impl Client {
         let size = request.size() + size_of::<Waiting>();
         if self.is_authenticated
             && self.transaction.is_none()
-            && let Some(work) = self.control.handle(&self.shared, &request)
+            && let Some(work) = self
+                .control
+                .handle(self.shared.migration.as_ref(), &self.shared.agreement, &request)
+                .or_else(|| operators::handle(&self.shared, self.control.from, &request))
         {
             // No key has this database, so only these commands wait for each other.
             let name = Some((u8::MAX, Bytes::new()));
@@ -270,24 +273,19 @@ impl Client {
                 };
             }
         };
-        let call = request.map(|request| Call {
-            database,
-            protocol,
-            request,
-            command: command.clone(),
-            part: part.clone(),
-        });
+        let call =
+            request.map(|request| Call { database, protocol, request, command: command.clone() });
         let keys = keys.unwrap_or_else(|| self.new_handle());
         let confirmation = Some(execute::confirmation(self.shared.clone(), keys.clone(), &command));
-        let work = execute::work(self.shared.clone(), keys, database, command, part);
+        let work = execute::work(self.shared.clone(), keys, database, command, part.clone());
         let mut work = match self.shared.migration.as_ref().zip(call) {
             Some((migration, call)) => {
-                migration::route(self.shared.clone(), migration.clone(), call, work)
+                routing::route(self.shared.clone(), migration.clone(), call, part, work)
             }
             None => work,
         };
         if !self.shared.agreement.serves() {
-            work = migration::guard(self.shared.clone(), work);
+            work = routing::guard(self.shared.clone(), work);
         }
         self.pipeline.submit(Job { name, further_names, size, protocol, work, confirmation });
     }

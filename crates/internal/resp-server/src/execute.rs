@@ -120,7 +120,7 @@ pub(crate) async fn run_for_key(
 
         KeyCommand::Delete => keys.delete(key).await?.into(),
         KeyCommand::Exists => keys.kind(key).await?.is_some().into(),
-        KeyCommand::Type => Reply::Status(keys.kind(key).await?.map_or("none", kind_name)),
+        KeyCommand::Type => Reply::Status(keys.kind(key).await?.map_or("none", Kind::name)),
         KeyCommand::Expire(to, resp::ExpireIf { nx, xx, gt, lt }) => {
             keys.expire(key, expiry(to), keyspace::ExpireIf { nx, xx, gt, lt }).await?.into()
         }
@@ -313,7 +313,7 @@ async fn scan(shared: &Shared, database: u8, scan: &Scan) -> Outcome {
     let page = shared.keyspace.scan(database, scan.cursor, scan.count.min(PAGE_KEYS_MAX)).await?;
     let mut found = Elements::new(shared, 0);
     for (name, kind) in page.keys {
-        let is_wanted = |wanted: &Bytes| wanted.eq_ignore_ascii_case(kind_name(kind).as_bytes());
+        let is_wanted = |wanted: &Bytes| wanted.eq_ignore_ascii_case(kind.name().as_bytes());
         let has_name = match &scan.pattern {
             Some(pattern) => matches(pattern, &name).await,
             None => true,
@@ -446,15 +446,6 @@ fn time(ttl: Ttl, unit: TimeUnit, pick: fn(u64, u64) -> u64) -> Reply {
         TimeUnit::Milliseconds => time_ms,
     };
     Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX))
-}
-
-pub(crate) const fn kind_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::String => "string",
-        Kind::Hash => "hash",
-        Kind::Set => "set",
-        Kind::SortedSet => "zset",
-    }
 }
 
 pub(crate) const fn condition(condition: resp::Condition) -> Condition {

@@ -11,7 +11,7 @@
 //! pipeline       runs commands for different names at once, and keeps the replies in order
 //! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
-//! migration      passes commands to a Redis instead, and moves the keys from and to it
+//! routing        lets the crate `migration` pass commands to a Redis instead
 //! operators      operator commands for a node that runs alone
 //! scripts        runs Lua scripts
 //! subscriptions  channels and patterns
@@ -33,10 +33,10 @@ mod info;
 mod limits;
 mod listener;
 mod metrics;
-mod migration;
 mod operators;
 mod pipeline;
 mod refusals;
+mod routing;
 mod scripts;
 mod server;
 mod sorted_sets;
@@ -45,6 +45,5 @@ mod system;
 mod transactions;
 
 pub use listener::Listener;
-pub use migration::{Move, Side, Upstream, request_move};
 pub use operators::OperatorConnection;
 pub use server::Server;

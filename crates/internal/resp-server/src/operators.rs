@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use migration::connect;
 use replica::config::RespAddress;
 use resp::{Reply, Request};
 
-use crate::migration::connect;
 use crate::server::Shared;
 
 const COMMAND: &str = "REPLICA.OPERATE";

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use keyspace::{KeyspaceStartError, Message};
+use migration::{Agreement, Migration, Side, Upstream};
 use replica::Replica;
 use replica::keyspace::{Keyspace, refuse_operators_unless};
 use replica::operate::PortOperators;
@@ -21,7 +22,6 @@ use crate::info::KeyCounts;
 use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
-use crate::migration::{self, Agreement, Migration, Side, Upstream};
 use crate::scripts::Scripts;
 use crate::subscriptions::Subscribers;
 use crate::{connection, system};
@@ -46,7 +46,7 @@ pub(crate) struct Shared {
     pub(crate) keyspace: Keyspace,
     /// The same keys, for the commands of clients.
     pub(crate) client_keys: Keyspace,
-    pub(crate) agreement: Agreement,
+    pub(crate) agreement: Arc<Agreement>,
     /// `None` without `resp.move_from` and `resp.move_to`.
     pub(crate) migration: Option<Arc<Migration>>,
     /// Only set on a node that runs alone.
@@ -93,7 +93,8 @@ impl Server {
         let section = replica.config().resp();
         let final_names = Patterns::new(&section.final_names);
         let keyspace = Keyspace::start(replica, move |name| final_names.matches(name))?;
-        let migration = upstream.map(|upstream| Arc::new(Migration::new(replica, upstream)));
+        let migration =
+            upstream.map(|upstream| Arc::new(Migration::new(replica, &keyspace, upstream)));
         if let Some(migration) = migration.as_ref().map(Arc::downgrade) {
             // Otherwise a deletion might miss the side that has the keys.
             refuse_operators_unless(replica, move || {
@@ -104,7 +105,7 @@ impl Server {
             replica: replica.clone(),
             client_keys: keyspace.for_clients(),
             keyspace,
-            agreement: Agreement::default(),
+            agreement: Arc::default(),
             migration,
             operators: OnceLock::new(),
             discarded: Patterns::new(&section.discard),
@@ -152,12 +153,13 @@ impl Server {
 
     async fn accept_until(self, mut listener: Listener, mut stop: BoxFuture<'static, ()>) {
         let shared = self.0;
-        let mut tasks = shared
-            .migration
-            .as_ref()
-            .map(|migration| migration::participate(migration, &shared.keyspace))
-            .unwrap_or_default();
-        tasks.spawn(migration::watch_other_ports(shared.clone()));
+        let mut tasks = shared.migration.as_ref().map(migration::participate).unwrap_or_default();
+        tasks.spawn(migration::watch_other_ports(
+            shared.agreement.clone(),
+            shared.replica.clone(),
+            shared.keyspace.clone(),
+            shared.migration.clone(),
+        ));
         let (closing, closed) = watch::channel(false);
         let mut connections = JoinSet::new();
         let mut refusals = JoinSet::new();

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use resp_server::{Move, Side, request_move};
+use migration::{Move, Side, request_move};
 
 use super::source::Source;
 use crate::cli::ConfigArgs;

@@ -4,9 +4,10 @@ use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use migration::Upstream;
 use replica::config::RespAddress;
 use replica::{Config, Replica};
-use resp_server::{Listener, Server, Upstream};
+use resp_server::{Listener, Server};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;

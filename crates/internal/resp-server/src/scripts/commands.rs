@@ -9,10 +9,10 @@ use resp::{Command, ConnectionCommand, ExpireIf, KeyCommand, KeyspaceCommand, Re
 
 use super::{Limit, ScriptError};
 use crate::execute::{self, Outcome};
+use crate::info;
 use crate::limits::SCRIPT_COMMANDS_MAX;
 use crate::refusals::Refusal;
 use crate::server::Shared;
-use crate::{info, migration};
 
 /// What a script has done so far.
 pub(super) struct Commands<'a> {

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use self::commands::Commands;
 pub(crate) use self::known::runs_without_lua;
-pub(crate) use self::needs::{Needs, lacking_global};
+pub(crate) use self::needs::{check_arguments, lacking_global, needs_of};
 use self::texts::Texts;
 use self::workers::{Output, Task, Worker, Workers};
 use crate::execute::Outcome;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use migration::Needs;
 use resp::{Command, CommandError, Reply, Request, Script, script_digest};
 
 use super::source::Mentions;
@@ -24,81 +25,69 @@ const NEEDS_MAX: usize = 32;
 /// Longer than each name in the libraries `redis` and `cjson`.
 const FIELD_BYTES_MAX: usize = 32;
 
-/// What one script needs and the port lacks.
-#[derive(Clone, Default)]
-pub(crate) struct Needs {
-    /// Such as `cmsgpack` or `LPUSH`. Each is printable, and has no comma.
-    pub(crate) lacking: BTreeSet<String>,
-    /// The script computes the name of a command, which may come from its arguments.
-    computes_commands: bool,
+/// What a script needs by its text. Fails if no thread for scripts is free.
+pub(crate) async fn needs_of(shared: &Shared, text: &Bytes) -> Result<Needs, ScriptError> {
+    let wait_max = shared.replica.config().resp().wait_max;
+    let mut worker = shared.scripts.workers.take(wait_max).await?;
+    let mentions = Mentions::of(text);
+    let mut needs =
+        Needs { lacking: BTreeSet::new(), computes_commands: mentions.computes_commands };
+    if let Output::Done(Err(_)) = worker.begin(Task::Compile(text.clone())).await {
+        let syntax = if text.starts_with(b"#!") { "a first line with #!" } else { "its syntax" };
+        add(&mut needs, syntax.to_owned());
+    }
+    for name in names_of_redis(&mentions).into_iter().take(NEEDS_MAX) {
+        let output = worker.begin(look_up(&name)).await;
+        if !matches!(output, Output::Done(Ok(Reply::Integer(1)))) {
+            add(&mut needs, name);
+        }
+    }
+    for call in &mentions.calls {
+        // This number is also a valid name, value, score and time.
+        let words = call.iter().map(|word| Bytes::copy_from_slice(word.unwrap_or(b"1")));
+        check_command(&mut needs, words.collect());
+    }
+    for string in &mentions.strings {
+        check_word(&mut needs, string);
+    }
+    Ok(needs)
 }
 
-impl Needs {
-    /// Fails if no thread for scripts is free.
-    pub(crate) async fn of(shared: &Shared, text: &Bytes) -> Result<Self, ScriptError> {
-        let wait_max = shared.replica.config().resp().wait_max;
-        let mut worker = shared.scripts.workers.take(wait_max).await?;
-        let mentions = Mentions::of(text);
-        let mut needs =
-            Self { lacking: BTreeSet::new(), computes_commands: mentions.computes_commands };
-        if let Output::Done(Err(_)) = worker.begin(Task::Compile(text.clone())).await {
-            let syntax =
-                if text.starts_with(b"#!") { "a first line with #!" } else { "its syntax" };
-            needs.add(syntax.to_owned());
-        }
-        for name in names_of_redis(&mentions).into_iter().take(NEEDS_MAX) {
-            let output = worker.begin(look_up(&name)).await;
-            if !matches!(output, Output::Done(Ok(Reply::Integer(1)))) {
-                needs.add(name);
-            }
-        }
-        for call in &mentions.calls {
-            // This number is also a valid name, value, score and time.
-            let words = call.iter().map(|word| Bytes::copy_from_slice(word.unwrap_or(b"1")));
-            needs.check_command(words.collect());
-        }
-        for string in &mentions.strings {
-            needs.check_word(string);
-        }
-        Ok(needs)
+/// Adds the commands that one run of the script may take from its arguments.
+pub(crate) fn check_arguments(needs: &mut Needs, script: &Script) {
+    for argument in &script.arguments {
+        check_word(needs, argument);
     }
+}
 
-    /// Adds the commands that one run of the script may take from its arguments.
-    pub(crate) fn check_arguments(&mut self, script: &Script) {
-        for argument in &script.arguments {
-            self.check_word(argument);
-        }
+fn check_word(needs: &mut Needs, word: &[u8]) {
+    if needs.computes_commands
+        && word.len() <= FIELD_BYTES_MAX
+        && let Some(name) = redis_command(&String::from_utf8_lossy(word).to_lowercase())
+    {
+        check_command(needs, vec![name.into()]);
     }
+}
 
-    fn check_word(&mut self, word: &[u8]) {
-        if self.computes_commands
-            && word.len() <= FIELD_BYTES_MAX
-            && let Some(name) = redis_command(&String::from_utf8_lossy(word).to_lowercase())
-        {
-            self.check_command(vec![name.into()]);
-        }
-    }
-
-    /// Other errors of the parser may come from the arguments that the text does not show.
-    fn check_command(&mut self, words: Vec<Bytes>) {
-        let Some(request) = Request::new(words) else { return };
-        let name = String::from_utf8_lossy(&request.arguments()[0]).to_uppercase();
-        match Command::parse(request) {
-            Ok(command) if commands::is_forbidden(&command) => self.add(name),
-            Ok(_) => {}
-            Err(CommandError::Unsupported(option)) => self.add(option.to_owned()),
-            Err(error) => {
-                if let Some(name) = error.missing_command() {
-                    self.add(name.to_uppercase());
-                }
+/// Other errors of the parser may come from the arguments that the text does not show.
+fn check_command(needs: &mut Needs, words: Vec<Bytes>) {
+    let Some(request) = Request::new(words) else { return };
+    let name = String::from_utf8_lossy(&request.arguments()[0]).to_uppercase();
+    match Command::parse(request) {
+        Ok(command) if commands::is_forbidden(&command) => add(needs, name),
+        Ok(_) => {}
+        Err(CommandError::Unsupported(option)) => add(needs, option.to_owned()),
+        Err(error) => {
+            if let Some(name) = error.missing_command() {
+                add(needs, name.to_uppercase());
             }
         }
     }
+}
 
-    fn add(&mut self, need: String) {
-        if self.lacking.len() < NEEDS_MAX {
-            self.lacking.insert(need);
-        }
+fn add(needs: &mut Needs, need: String) {
+    if needs.lacking.len() < NEEDS_MAX {
+        needs.lacking.insert(need);
     }
 }
 
@@ -147,8 +136,8 @@ mod tests {
     async fn bound_needs_max_and_field_bytes_max() {
         let server = Server::start(&Replica::local().await.unwrap(), None).unwrap();
         let long = format!("return redis.{}", "x".repeat(FIELD_BYTES_MAX + 1));
-        assert!(Needs::of(&server.0, &long.into()).await.unwrap().lacking.is_empty());
+        assert!(needs_of(&server.0, &long.into()).await.unwrap().lacking.is_empty());
         let many: String = (0..=NEEDS_MAX).map(|it| format!("redis.call('no{it}') ")).collect();
-        assert_eq!(Needs::of(&server.0, &many.into()).await.unwrap().lacking.len(), NEEDS_MAX);
+        assert_eq!(needs_of(&server.0, &many.into()).await.unwrap().lacking.len(), NEEDS_MAX);
     }
 }

@@ -3,54 +3,54 @@
 use resp::Score;
 
 /// What `TYPE` says about a missing key.
-pub(super) const ABSENT: &str = "none";
+pub(crate) const ABSENT: &str = "none";
 
 /// Stands for the type of a key that the user of the Redis may not access.
-pub(super) const FORBIDDEN: &str = "forbidden";
+pub(crate) const FORBIDDEN: &str = "forbidden";
 
 /// The types that the cluster can hold.
-pub(super) const TYPES: [&str; 4] = ["string", "hash", "set", "zset"];
+pub(crate) const TYPES: [&str; 4] = ["string", "hash", "set", "zset"];
 
 /// How much later than its original a copy may expire, in milliseconds. It gains the time between
 /// the read and the write of its batch.
-pub(super) const EXPIRY_TOLERANCE_MS: u64 = 60_000;
+pub(crate) const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 
 /// A key with its value.
-pub(super) struct Content {
+pub(crate) struct Content {
     /// The reply of `TYPE`.
-    pub(super) kind: String,
+    pub(crate) kind: String,
     /// -1 if it does not expire.
-    pub(super) ttl_ms: i64,
+    pub(crate) ttl_ms: i64,
     /// The string, the members, the fields with their values, or the members with their scores.
     /// Empty if it cannot be copied.
-    pub(super) items: Vec<Vec<u8>>,
+    pub(crate) items: Vec<Vec<u8>>,
     /// When Redis has read the key, in milliseconds since 1970. It is 0 for a key of the cluster.
-    pub(super) redis_clock_ms: i64,
+    pub(crate) redis_clock_ms: i64,
 }
 
 /// The type and the size of a key.
 #[derive(Clone)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     /// The reply of `TYPE`.
-    pub(super) kind: String,
+    pub(crate) kind: String,
     /// Fields or members; 1 for a string.
-    pub(super) elements: usize,
+    pub(crate) elements: usize,
     /// Of the value. It is an estimate for a large key in Redis, and 0 for other [`TYPES`].
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl Content {
-    pub(super) fn absent() -> Self {
+    pub(crate) fn absent() -> Self {
         Self { kind: ABSENT.to_owned(), ttl_ms: -1, items: Vec::new(), redis_clock_ms: 0 }
     }
 
     #[cfg(test)]
-    pub(super) fn of_words(kind: &str, ttl_ms: i64, items: &str) -> Self {
+    pub(crate) fn of_words(kind: &str, ttl_ms: i64, items: &str) -> Self {
         let items = items.split(' ').map(Vec::from).collect();
         Self { kind: kind.to_owned(), ttl_ms, items, redis_clock_ms: 0 }
     }
 
-    pub(super) fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> Shape {
         Shape {
             kind: self.kind.clone(),
             elements: self.items.len() / self.items_per_element(),
@@ -59,7 +59,7 @@ impl Content {
     }
 
     /// True if a client could not tell the two keys apart, except at the end of their lives.
-    pub(super) fn equals(&self, other: &Self) -> bool {
+    pub(crate) fn equals(&self, other: &Self) -> bool {
         match (self.items.is_empty(), other.items.is_empty()) {
             (true, true) => true,
             (true, false) => other.expires_soon(),
@@ -89,7 +89,7 @@ impl Content {
         pairs.all(|(own, other)| own[0] == other[0] && score(&own[1]) == score(&other[1]))
     }
 
-    pub(super) fn sorted_elements(&self) -> Vec<&[Vec<u8>]> {
+    pub(crate) fn sorted_elements(&self) -> Vec<&[Vec<u8>]> {
         let mut elements: Vec<_> = self.items.chunks_exact(self.items_per_element()).collect();
         elements.sort_unstable();
         elements
@@ -100,7 +100,7 @@ impl Content {
     }
 }
 
-pub(super) fn score(text: &[u8]) -> Option<f64> {
+pub(crate) fn score(text: &[u8]) -> Option<f64> {
     Score::parse(text).ok().map(|score| score.0)
 }
 

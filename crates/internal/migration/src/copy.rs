@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Condition, Expiry, Key};
 
-use super::Side;
-use super::content::{Content, Shape, TYPES};
-use super::ledger::{Deletable, Ledger};
-use super::plan::{
+use crate::Side;
+use crate::content::{Content, Shape, TYPES};
+use crate::ledger::{Deletable, Ledger};
+use crate::plan::{
     CONFLICT, CONFLICT_TITLE, IN_USE, ONLY_COPIES, Plan, TOO_LARGE, TOO_LARGE_TITLE,
 };
-use super::scope::{Pages, Scope};
-use super::stamp::Stamp;
-use super::store::{BATCH_KEYS, write_to_cluster};
-use super::summary::{Group, Shapes, Summary};
-use super::verdict::Verdict;
-use super::write_back::WriteBack;
+use crate::scope::{Pages, Scope};
+use crate::stamp::Stamp;
+use crate::store::{BATCH_KEYS, write_to_cluster};
+use crate::summary::{Group, Shapes, Summary};
+use crate::verdict::Verdict;
+use crate::write_back::WriteBack;
 
 const UNEXPLAINED_TITLE: &str = "different on the two sides, although no node has changed them";
 
@@ -31,18 +31,18 @@ enum Outcome {
     Kept,
 }
 
-pub(super) struct Copier<'a> {
+pub(crate) struct Copier<'a> {
     scope: &'a Scope<'a>,
     plan: &'a Plan,
     /// Keys of the first pass.
-    pub(super) copied: u64,
+    pub(crate) copied: u64,
     /// Keys that only the target had.
-    pub(super) deleted: u64,
+    pub(crate) deleted: u64,
     /// Each key that a move in may have written to the cluster, with its stamp in the Redis.
-    pub(super) moved_in: Ledger,
+    pub(crate) moved_in: Ledger,
     write_back: WriteBack<'a>,
     /// The key with the most elements since the mover has last cleared this.
-    pub(super) largest: Option<(Group, Shape)>,
+    pub(crate) largest: Option<(Group, Shape)>,
     /// A later change may let one of these fit.
     too_large: Shapes,
     /// Keys that are not selected, and that clients have written during the move.
@@ -52,7 +52,7 @@ pub(super) struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) fn new(scope: &'a Scope<'a>, plan: &'a Plan) -> Self {
+    pub(crate) fn new(scope: &'a Scope<'a>, plan: &'a Plan) -> Self {
         Self {
             scope,
             plan,
@@ -68,7 +68,7 @@ impl<'a> Copier<'a> {
     }
 
     /// The first pass: copies every key that exists from its beginning to its end.
-    pub(super) async fn copy_all(&mut self) -> Result<(), String> {
+    pub(crate) async fn copy_all(&mut self) -> Result<(), String> {
         let Self { scope, plan, .. } = *self;
         if !plan.keys.stale.is_empty() {
             // The plan counts on their memory.
@@ -93,7 +93,7 @@ impl<'a> Copier<'a> {
 
     /// Compares both sides, and mends what differs. Call it before the first
     /// [`copy_changes`](Self::copy_changes), which tells the changes of clients from all others.
-    pub(super) async fn verify(&mut self) -> Result<(), String> {
+    pub(crate) async fn verify(&mut self) -> Result<(), String> {
         let scope = self.scope;
         let mut verified = 0;
         let mut pages = scope.source_pages().await?;
@@ -126,7 +126,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies keys that [`scripts::change`] has encoded.
-    pub(super) async fn copy_changes(&mut self, changes: &BTreeSet<Vec<u8>>) -> Result<(), String> {
+    pub(crate) async fn copy_changes(&mut self, changes: &BTreeSet<Vec<u8>>) -> Result<(), String> {
         let mut batches: BTreeMap<(u8, bool), Vec<Vec<u8>>> = BTreeMap::new();
         for (&database, name) in changes.iter().filter_map(|change| change.split_first()) {
             self.unexplained.remove(&(database, name.to_vec()));
@@ -148,7 +148,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Fails if the copy has met a loss that the plan did not foresee.
-    pub(super) async fn refuse_loss(&self) -> Result<(), String> {
+    pub(crate) async fn refuse_loss(&self) -> Result<(), String> {
         if !self.too_large.is_empty() && !self.scope.request.accepts_loss {
             return Err(refusal(TOO_LARGE_TITLE, &self.too_large, TOO_LARGE));
         }
@@ -163,7 +163,7 @@ impl<'a> Copier<'a> {
 
     /// Fails if the verification has found a difference that no client of a node has caused. Only
     /// during a cutover have the nodes reported all changes.
-    pub(super) fn refuse_differences(&self) -> Result<(), String> {
+    pub(crate) fn refuse_differences(&self) -> Result<(), String> {
         let remedy = match self.scope.request.to {
             _ if self.unexplained.is_empty() => return Ok(()),
             Side::Cluster if self.scope.request.accepts_loss => return Ok(()),
@@ -180,7 +180,7 @@ impl<'a> Copier<'a> {
     }
 
     /// What `--accept-loss` has covered beyond the plan.
-    pub(super) fn accepted_losses(&self) -> Vec<String> {
+    pub(crate) fn accepted_losses(&self) -> Vec<String> {
         let mut lines = Summary::of(&self.unexplained).lines(UNEXPLAINED_TITLE);
         if self.too_large.len() as u64 != self.plan.keys.too_large.keys() {
             lines.extend(Summary::of(&self.too_large).lines(TOO_LARGE_TITLE));
@@ -192,7 +192,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Removes the keys that this move has added to the target. No cutover may be able to finish.
-    pub(super) async fn undo(&mut self) -> Result<(), String> {
+    pub(crate) async fn undo(&mut self) -> Result<(), String> {
         self.scope.progress.set("removing the copied keys".to_owned());
         let mut pages = self.scope.target_pages().await?;
         while let Some((database, mut names)) = pages.next().await? {

@@ -5,48 +5,48 @@ use std::collections::BTreeSet;
 use keyspace::{Key, Kind};
 use resp::DATABASES;
 
-use super::content::{ABSENT, FORBIDDEN, Shape, TYPES};
-use super::control::Move;
-use super::ledger::{Deletable, Ledger};
-use super::room::Room;
-use super::scope::{Pages, Scope};
-use super::store::{BATCH_TIMEOUT, ELEMENTS_MAX};
-use super::summary::{Group, Summary};
-use super::usage::Usage;
-use super::verdict::{Evidence, Verdict};
-use super::{Side, scripts};
+use crate::content::{ABSENT, FORBIDDEN, Shape, TYPES};
+use crate::control::Move;
+use crate::ledger::{Deletable, Ledger};
+use crate::room::Room;
+use crate::scope::{Pages, Scope};
+use crate::store::{BATCH_TIMEOUT, ELEMENTS_MAX};
+use crate::summary::{Group, Summary};
+use crate::usage::Usage;
+use crate::verdict::{Evidence, Verdict};
+use crate::{Side, scripts};
 
-pub(super) const TOO_LARGE_TITLE: &str = "left behind, because they are too large for the port";
+pub(crate) const TOO_LARGE_TITLE: &str = "left behind, because they are too large for the port";
 
-pub(super) const TOO_LARGE: &str = "some keys are too large; leave them out with --match, name a \
+pub(crate) const TOO_LARGE: &str = "some keys are too large; leave them out with --match, name a \
     set that only tracks expiry in resp.discard, or add --accept-loss, which signs their users out";
 
-pub(super) const IN_USE: &str = "clients of the nodes use keys that would stay behind; correct \
+pub(crate) const IN_USE: &str = "clients of the nodes use keys that would stay behind; correct \
     --match or --database, or add --accept-loss if these keys hold no sessions";
 
-pub(super) const CONFLICT_TITLE: &str =
+pub(crate) const CONFLICT_TITLE: &str =
     "different on the two sides, and a client may have changed them in the Redis";
 
-pub(super) const CONFLICT: &str = "a move replaces no key that has changed in the Redis; point \
+pub(crate) const CONFLICT: &str = "a move replaces no key that has changed in the Redis; point \
     instances that use it directly at their nodes; then delete these keys in the Redis, so that \
     those of the nodes count, or add --accept-loss, which keeps those of the Redis and may undo \
     logouts";
 
 /// Says that the cluster was empty when a first move in began, so that what a crash of that move has
 /// left is known to be copies. No client can select this database.
-pub(super) const ONLY_COPIES: Key<'static> = Key { database: DATABASES, name: b"only copies" };
+pub(crate) const ONLY_COPIES: Key<'static> = Key { database: DATABASES, name: b"only copies" };
 
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// The phase before the move.
-    pub(super) phase: u64,
-    pub(super) usage: Usage,
+    pub(crate) phase: u64,
+    pub(crate) usage: Usage,
     /// The prefixes that other clients of the Redis use.
     foreign_groups: BTreeSet<Group>,
     /// The move selects only the prefixes that clients of the nodes use.
     selects_used_groups: bool,
-    pub(super) room: Room,
-    pub(super) deletable: Deletable,
-    pub(super) keys: Inventory,
+    pub(crate) room: Room,
+    pub(crate) deletable: Deletable,
+    pub(crate) keys: Inventory,
     /// Memory of the target that the copies take.
     added_bytes: u64,
     /// Memory of the target that the replaced and the deleted keys take.
@@ -59,21 +59,21 @@ pub(super) struct Plan {
 
 /// The keys of both sides, by what happens to them.
 #[derive(Default)]
-pub(super) struct Inventory {
-    pub(super) moving: Summary,
+pub(crate) struct Inventory {
+    pub(crate) moving: Summary,
     /// Not selected or forbidden, with a prefix that clients use.
     left_in_use: Summary,
     /// Not selected or forbidden, with another prefix.
     left_unused: Summary,
     other_types: Summary,
     discarded: Summary,
-    pub(super) too_large: Summary,
+    pub(crate) too_large: Summary,
     /// One line for each database that the port lacks.
     other_databases: Vec<String>,
     /// The user of the Redis may not write them.
     unwritable: Summary,
     /// Only in the target, where the move deletes them.
-    pub(super) stale: Summary,
+    pub(crate) stale: Summary,
     /// Only in the target, where they stay.
     foreign: Summary,
     /// They have moved in and ended, and stay in the Redis because they are not selected.
@@ -85,7 +85,7 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    pub(super) fn withheld_keys(&self) -> u64 {
+    pub(crate) fn withheld_keys(&self) -> u64 {
         self.conflicting.keys() + self.undecided.keys()
     }
 
@@ -101,7 +101,7 @@ impl Inventory {
 }
 
 impl Plan {
-    pub(super) async fn make(
+    pub(crate) async fn make(
         scope: &Scope<'_>,
         phase: u64,
         usage: Usage,
@@ -126,7 +126,7 @@ impl Plan {
     }
 
     /// The plan for the operator.
-    pub(super) fn lines(&self, request: &Move) -> Vec<String> {
+    pub(crate) fn lines(&self, request: &Move) -> Vec<String> {
         let keys = &self.keys;
         let unused = if self.knows_usage() {
             "left behind, and no client of the nodes has used their prefix"
@@ -183,7 +183,7 @@ impl Plan {
     }
 
     /// Why the move must not begin, each with its remedy.
-    pub(super) fn obstacles(&self, request: &Move) -> Vec<String> {
+    pub(crate) fn obstacles(&self, request: &Move) -> Vec<String> {
         let mut obstacles = if request.accepts_loss { Vec::new() } else { self.losses() };
         if self.selects_used_groups && !self.keys.left_unused.is_empty() && !self.knows_usage() {
             let obstacle = "the nodes cannot tell which keys belong to your application; let it \
@@ -203,7 +203,7 @@ impl Plan {
     }
 
     /// What `--accept-loss` accepts.
-    pub(super) fn losses(&self) -> Vec<String> {
+    pub(crate) fn losses(&self) -> Vec<String> {
         let keys = &self.keys;
         let mut losses = Vec::new();
         if !keys.left_in_use.is_empty() {
@@ -260,7 +260,7 @@ impl Plan {
     }
 
     /// For a move back.
-    pub(super) fn evidence(&self, scope: &Scope<'_>, key: Key<'_>) -> Evidence {
+    pub(crate) fn evidence(&self, scope: &Scope<'_>, key: Key<'_>) -> Evidence {
         let group = Group::of(key.database, key.name);
         Evidence {
             history: self.deletable.history(key.database, key.name),

@@ -12,14 +12,18 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::OnceCell;
 use tokio_rustls::{TlsConnector, rustls};
 
-use crate::listener::Stream;
+/// A connection with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Looks the host up anew, because a fail-over may have given the name to another server.
-pub(super) async fn open(address: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
+pub(crate) async fn open(address: &ConnectionAddr) -> io::Result<Box<dyn Stream>> {
     static CONNECTOR: OnceCell<TlsConnector> = OnceCell::const_new();
     if let ConnectionAddr::Tcp(host, port) = address {
         return Ok(Box::new(open_tcp(host, *port).await?));
@@ -38,13 +42,13 @@ pub(super) async fn open(address: &ConnectionAddr) -> io::Result<Box<dyn Stream>
 }
 
 /// True if [`open`] has refused the certificate of the server.
-pub(super) fn is_about_certificate(error: &io::Error) -> bool {
+pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// True if [`open`] has reached a server with which it has no version or cipher of TLS in common.
-pub(super) fn is_about_tls_version(error: &io::Error) -> bool {
+pub(crate) fn is_about_tls_version(error: &io::Error) -> bool {
     use rustls::AlertDescription::{HandshakeFailure, ProtocolVersion};
     use rustls::Error::{AlertReceived, PeerIncompatible};
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());

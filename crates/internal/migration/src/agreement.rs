@@ -9,18 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use keyspace::{Condition, DATABASES, Expiry, Key};
-use replica::keyspace::{PortRisk, report_port_risk};
+use replica::Replica;
+use replica::keyspace::{Keyspace, PortRisk, report_port_risk};
 use resp::Reply;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::participant::{POLL_INTERVAL, stored_phase};
-use super::{Contact, Migration, Side};
-use crate::refusals::Refusal;
-use crate::server::Shared;
+use crate::participant::{POLL_INTERVAL, stored_phase};
+use crate::{Contact, Migration, Side};
 
 /// No client can select the database of these keys.
 const CLAIM: Key<'static> = Key { database: DATABASES, name: b"claim" };
@@ -46,7 +44,7 @@ const FIRST_LOOK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Whether this port may serve.
 #[derive(Default)]
-pub(crate) struct Agreement {
+pub struct Agreement {
     verdict: watch::Sender<Verdict>,
     /// True once a client has met the refusal of this port.
     has_refused: AtomicBool,
@@ -62,7 +60,8 @@ enum Verdict {
 
 /// Reads and renews the marks for one port.
 struct Watcher<'a> {
-    shared: &'a Shared,
+    keyspace: &'a Keyspace,
+    migration: Option<&'a Migration>,
     /// Since when this port serves the keys of the cluster.
     serving_since: Option<Instant>,
     /// This port had been running, without keys, when it began to yield.
@@ -75,11 +74,31 @@ struct Watcher<'a> {
 }
 
 impl Agreement {
-    pub(crate) fn serves(&self) -> bool {
+    /// True if commands need no [guard](Self::guard).
+    pub fn serves(&self) -> bool {
         *self.verdict.borrow() == Verdict::Serves
     }
 
-    pub(super) fn yields_for(&self) -> Option<PortRisk> {
+    /// Runs a command unless the port yields. Before its first look, the command runs at once, so that
+    /// a starting node does not wait twice; at worst it changes the side that no client reads.
+    ///
+    /// # Errors
+    /// Why the port yields.
+    pub async fn guard(&self, work: BoxFuture<'static, Reply>) -> Result<Reply, PortRisk> {
+        if let Some(risk) = self.yields_for() {
+            self.has_refused.store(true, Ordering::Relaxed);
+            return Err(risk);
+        }
+        let reply = work.await;
+        if !matches!(reply, Reply::Error(_)) {
+            let mut verdict = self.verdict.subscribe();
+            let _ =
+                timeout(FIRST_LOOK_TIMEOUT, verdict.wait_for(|it| *it != Verdict::Unknown)).await;
+        }
+        self.yields_for().map_or(Ok(reply), Err)
+    }
+
+    pub(crate) fn yields_for(&self) -> Option<PortRisk> {
         match *self.verdict.borrow() {
             Verdict::Yields(risk) => Some(risk),
             Verdict::Unknown | Verdict::Serves => None,
@@ -87,36 +106,17 @@ impl Agreement {
     }
 }
 
-/// Refuses a command if the port yields. Before its first look, the command runs at once, so that a
-/// starting node does not wait twice; at worst it changes the side that no client reads.
-pub(crate) fn guard(
-    shared: Arc<Shared>,
-    work: BoxFuture<'static, Reply>,
-) -> BoxFuture<'static, Reply> {
-    async move {
-        if let Some(risk) = shared.agreement.yields_for() {
-            shared.agreement.has_refused.store(true, Ordering::Relaxed);
-            return shared.metrics.refuse(&Refusal::WrongSide(risk));
-        }
-        let reply = work.await;
-        if !matches!(reply, Reply::Error(_)) {
-            let mut verdict = shared.agreement.verdict.subscribe();
-            let _ =
-                timeout(FIRST_LOOK_TIMEOUT, verdict.wait_for(|it| *it != Verdict::Unknown)).await;
-        }
-        shared
-            .agreement
-            .yields_for()
-            .map_or(reply, |risk| shared.metrics.refuse(&Refusal::WrongSide(risk)))
-    }
-    .boxed()
-}
-
 /// Keeps the [`Agreement`] of a port, and its entry in the node's list of risks, up to date.
-pub(crate) async fn watch_other_ports(shared: Arc<Shared>) {
-    let replica = &shared.replica;
+pub async fn watch_other_ports(
+    agreement: Arc<Agreement>,
+    replica: Replica,
+    keyspace: Keyspace,
+    migration: Option<Arc<Migration>>,
+) {
+    let replica = &replica;
     let mut watcher = Watcher {
-        shared: &shared,
+        keyspace: &keyspace,
+        migration: migration.as_deref(),
         serving_since: None,
         was_idle: false,
         claimed: None,
@@ -135,17 +135,17 @@ pub(crate) async fn watch_other_ports(shared: Arc<Shared>) {
         }
         // The first node of a rollout of the setting must not take all others out of the balancer
         // while their applications still use the Redis directly.
-        let is_unused = watcher.was_idle && !shared.agreement.has_refused.load(Ordering::Relaxed);
+        let is_unused = watcher.was_idle && !agreement.has_refused.load(Ordering::Relaxed);
         if risk == Some(PortRisk::LacksMoveFrom) && is_unused {
             report_port_risk(replica, Some(PortRisk::OtherPortForwards));
         } else {
             report_port_risk(replica, risk);
         }
-        shared.agreement.verdict.send_replace(match risk {
+        agreement.verdict.send_replace(match risk {
             Some(risk) if risk.stops_port() => Verdict::Yields(risk),
             Some(_) | None => Verdict::Serves,
         });
-        match &shared.migration {
+        match &migration {
             Some(migration) => {
                 let before = migration.state();
                 let _ =
@@ -158,9 +158,8 @@ pub(crate) async fn watch_other_ports(shared: Arc<Shared>) {
 
 impl Watcher<'_> {
     async fn look(&mut self) -> keyspace::Result<Option<PortRisk>> {
-        let shared = self.shared;
-        let Some(migration) = &shared.migration else {
-            return match stored_phase(&shared.keyspace).await? {
+        let Some(migration) = self.migration else {
+            return match stored_phase(self.keyspace).await? {
                 0 => self.answer_claim().await,
                 phase if Side::in_phase(phase) == Side::Redis => Ok(Some(PortRisk::LacksMoveFrom)),
                 _ => Ok(None),
@@ -179,12 +178,12 @@ impl Watcher<'_> {
 
     /// For a port that passes its commands to the Redis.
     async fn claim(&mut self, migration: &Migration) -> keyspace::Result<Option<PortRisk>> {
-        let keyspace = &self.shared.keyspace;
+        let keyspace = self.keyspace;
         if self.claimed.is_none() {
             // Either side may yet tell of an earlier move, and the cluster of its keys.
             let has_answers =
                 migration.knows_side() && migration.state().redis == Contact::Answering;
-            if !has_answers || timeout(POLL_INTERVAL, self.shared.replica.ready()).await.is_err() {
+            if !has_answers || timeout(POLL_INTERVAL, migration.replica.ready()).await.is_err() {
                 return Ok(None);
             }
         }
@@ -205,7 +204,7 @@ impl Watcher<'_> {
 
     /// For a port that serves the keys of the cluster.
     async fn answer_claim(&mut self) -> keyspace::Result<Option<PortRisk>> {
-        let keyspace = &self.shared.keyspace;
+        let keyspace = self.keyspace;
         let claim = keyspace.peek(CLAIM).await?;
         let serving_since = *self.serving_since.get_or_insert_with(Instant::now);
         let Some(claim) = claim else { return Ok(None) };
@@ -223,7 +222,7 @@ impl Watcher<'_> {
     /// After a failure, the next look tries again.
     async fn renew(&mut self, mark: Key<'_>, value: &[u8]) {
         if self.renewed.is_none_or(|renewed| renewed.elapsed() >= RENEWAL_INTERVAL)
-            && self.shared.keyspace.set(mark, value, MARK_LIFE, Condition::Always).await.is_ok()
+            && self.keyspace.set(mark, value, MARK_LIFE, Condition::Always).await.is_ok()
         {
             self.renewed = Some(Instant::now());
         }

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use super::summary::Group;
+use crate::summary::Group;
 
 /// Most groups that a node tells apart. An application has a handful.
 const USED_GROUPS_MAX: usize = 256;
 
 /// The groups of the names in the commands for keys, since the start of one node or of each.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     groups: BTreeSet<Group>,
     /// There are too many groups, or a report is missing.
     is_incomplete: bool,
 }
 
 impl Usage {
-    pub(super) fn add(&mut self, group: Group) {
+    pub(crate) fn add(&mut self, group: Group) {
         if self.groups.len() < USED_GROUPS_MAX {
             self.groups.insert(group);
         } else if !self.groups.contains(&group) {
@@ -24,20 +24,20 @@ impl Usage {
         }
     }
 
-    pub(super) fn contains(&self, group: &Group) -> bool {
+    pub(crate) fn contains(&self, group: &Group) -> bool {
         self.groups.contains(group)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
 
-    pub(super) const fn is_complete(&self) -> bool {
+    pub(crate) const fn is_complete(&self) -> bool {
         !self.is_incomplete
     }
 
     /// The text in which a node reports it. It is never empty.
-    pub(super) fn to_report(&self) -> String {
+    pub(crate) fn to_report(&self) -> String {
         let mut report = if self.is_incomplete { "some" } else { "all" }.to_owned();
         for Group { database, prefix } in &self.groups {
             report += &format!(" {database}/{prefix}");
@@ -45,7 +45,7 @@ impl Usage {
         report
     }
 
-    pub(super) fn from_reports(reports: &[String]) -> Self {
+    pub(crate) fn from_reports(reports: &[String]) -> Self {
         let mut usage = Self::default();
         for report in reports {
             let mut words = report.split(' ');

@@ -5,11 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use resp::{Command, KeyspaceCommand, Reply, Script, script_digest};
-
-use crate::scripts::{Needs, runs_without_lua};
-use crate::server::Shared;
 
 /// Most scripts that a node tells apart. An application has a few dozen, unless it generates them.
 const SCRIPTS_MAX: usize = 1_000;
@@ -23,9 +21,36 @@ const SHOWN_DIGEST_LENGTH: usize = 8;
 /// The need of a script that has run without its text.
 const UNKNOWN_TEXT: &str = "its text (send that to every node with SCRIPT LOAD)";
 
+/// What the port knows about scripts.
+pub trait PortScripts: Sync {
+    /// The text of a script, from this node or from the cluster.
+    fn find(&self, digest: &str) -> impl Future<Output = keyspace::Result<Option<Bytes>>> + Send;
+
+    /// Keeps the text of a script for all nodes.
+    fn store(&self, text: &Bytes) -> impl Future<Output = ()> + Send;
+
+    /// What a script needs by its text. `None` if the port cannot check that now.
+    fn needs(&self, text: &Bytes) -> impl Future<Output = Option<Needs>> + Send;
+
+    /// Adds the commands that one run of the script may take from its arguments.
+    fn check_arguments(&self, script: &Script, needs: &mut Needs);
+
+    /// True for a script that the port runs without its text.
+    fn runs_without_lua(&self, script: &Script) -> bool;
+}
+
+/// What one script needs and the port lacks.
+#[derive(Clone, Default)]
+pub struct Needs {
+    /// Such as `cmsgpack` or `LPUSH`. Each is printable, and has no comma.
+    pub lacking: BTreeSet<String>,
+    /// The script computes the name of a command, which may come from its arguments.
+    pub computes_commands: bool,
+}
+
 /// The scripts that this node has forwarded since its start, by digest.
 #[derive(Default)]
-pub(super) struct Rehearsal(Mutex<BTreeMap<String, Finding>>);
+pub(crate) struct Rehearsal(Mutex<BTreeMap<String, Finding>>);
 
 enum Finding {
     /// A client has got `NOSCRIPT`, and should send the text next.
@@ -37,7 +62,7 @@ enum Finding {
 
 /// What all nodes have reported to a move.
 #[derive(Default)]
-pub(super) struct ScriptReport {
+pub(crate) struct ScriptReport {
     /// The needs of each script, by the beginning of its digest.
     failing: BTreeMap<String, BTreeSet<String>>,
     ignored: Vec<String>,
@@ -48,11 +73,11 @@ impl Rehearsal {
     /// True if the client must get `NOSCRIPT`, so that it sends the text. Otherwise a Redis that has
     /// cached the script would hide it from the nodes. A client that sends the digest again has no
     /// text, and Redis serves that client.
-    pub(super) async fn asks_for_text(&self, shared: &Shared, script: &Script) -> bool {
+    pub(crate) async fn asks_for_text(&self, port: &impl PortScripts, script: &Script) -> bool {
         if script.text.is_some()
-            || runs_without_lua(script)
+            || port.runs_without_lua(script)
             || self.0.lock().contains_key(&script.digest)
-            || shared.scripts.texts.find(&shared.keyspace, &script.digest).await != Ok(None)
+            || port.find(&script.digest).await != Ok(None)
         {
             return false;
         }
@@ -61,7 +86,7 @@ impl Rehearsal {
     }
 
     /// Checks the script of a command that Redis has answered.
-    pub(super) async fn note(&self, shared: &Shared, command: &Command, reply: &Reply) {
+    pub(crate) async fn note(&self, port: &impl PortScripts, command: &Command, reply: &Reply) {
         if let Reply::Error(error) = reply
             && (error.starts_with("NOSCRIPT") || error.starts_with("ERR Error compiling"))
         {
@@ -71,18 +96,18 @@ impl Rehearsal {
             let digest = script_digest(text);
             // Libraries also load scripts that they never run.
             let has_run = matches!(self.0.lock().get(&digest), Some(Finding::WithoutText));
-            if has_run && let Ok(needs) = Needs::of(shared, text).await {
+            if has_run && let Some(needs) = port.needs(text).await {
                 self.add(&digest, Finding::Checked(needs));
             }
         } else if let Some(script) = command.script()
-            && !runs_without_lua(script)
+            && !port.runs_without_lua(script)
         {
-            self.note_script(shared, script).await;
+            self.note_script(port, script).await;
         }
     }
 
     /// The text for [`ScriptReport::from_reports`]. It is never empty.
-    pub(super) fn to_report(&self) -> String {
+    pub(crate) fn to_report(&self) -> String {
         let findings = self.0.lock();
         let mut lines = Vec::new();
         for (digest, finding) in findings.iter() {
@@ -96,19 +121,18 @@ impl Rehearsal {
         lines.join("\n")
     }
 
-    async fn note_script(&self, shared: &Shared, script: &Script) {
+    async fn note_script(&self, port: &impl PortScripts, script: &Script) {
         if let Some(Finding::Checked(needs)) = self.0.lock().get_mut(&script.digest) {
-            return needs.check_arguments(script);
+            return port.check_arguments(script, needs);
         }
         let mut text = script.text.clone();
         if text.is_none() {
-            text =
-                shared.scripts.texts.find(&shared.keyspace, &script.digest).await.unwrap_or(None);
+            text = port.find(&script.digest).await.unwrap_or(None);
         }
         let Some(text) = text else { return self.add(&script.digest, Finding::WithoutText) };
         // After a failure, the next run of the script tries again.
-        if let Ok(mut needs) = Needs::of(shared, &text).await {
-            needs.check_arguments(script);
+        if let Some(mut needs) = port.needs(&text).await {
+            port.check_arguments(script, &mut needs);
             self.add(&script.digest, Finding::Checked(needs));
         }
     }
@@ -141,7 +165,7 @@ impl Finding {
 
 impl ScriptReport {
     /// `ignored` has the values of `--ignore-script`.
-    pub(super) fn from_reports(reports: &[String], ignored: &[String]) -> Self {
+    pub(crate) fn from_reports(reports: &[String], ignored: &[String]) -> Self {
         let mut all = Self::default();
         for report in reports {
             let mut lines = report.lines();
@@ -163,7 +187,7 @@ impl ScriptReport {
     }
 
     /// For the plan.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if !self.failing.is_empty() {
             lines.push("scripts that need what the port lacks:".to_owned());
@@ -183,7 +207,7 @@ impl ScriptReport {
     }
 
     /// Why the keys must not move in, with the remedy.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    pub(crate) fn obstacle(&self) -> Option<String> {
         let (example, _) = self.failing.first_key_value()?;
         Some(format!(
             "some scripts would fail after the move; change them, or give that part of the \

@@ -1,10 +1,10 @@
 //! Whether the keys fit into the memory of the target.
 
-use super::Side;
-use super::content::{Shape, TYPES};
-use super::scope::Scope;
-use super::summary::size;
-use super::upstream::{ANSWER_TIMEOUT, Upstream};
+use crate::Side;
+use crate::content::{Shape, TYPES};
+use crate::scope::Scope;
+use crate::summary::size;
+use crate::upstream::{ANSWER_TIMEOUT, Upstream};
 
 /// What a key takes besides its name and its value: entries in the tables of keys and expiries.
 const REDIS_KEY_BYTES: usize = 100;
@@ -19,7 +19,7 @@ const ELEMENT_BYTES: usize = 32;
 const FILLED_PERCENT_MAX: u64 = 90;
 
 /// The memory of the target: of the Redis, or of one node.
-pub(super) struct Room {
+pub(crate) struct Room {
     side: Side,
     used_bytes: u64,
     /// 0 if a Redis has no limit, or does not tell it.
@@ -33,7 +33,7 @@ pub(super) struct Room {
 }
 
 impl Room {
-    pub(super) async fn of_target(scope: &Scope<'_>) -> Result<Self, String> {
+    pub(crate) async fn of_target(scope: &Scope<'_>) -> Result<Self, String> {
         if scope.request.to == Side::Redis {
             return Self::of_redis(&scope.migration.upstream).await;
         }
@@ -63,7 +63,7 @@ impl Room {
     }
 
     /// About how many bytes a key takes here.
-    pub(super) fn cost(&self, name: &[u8], shape: &Shape) -> u64 {
+    pub(crate) fn cost(&self, name: &[u8], shape: &Shape) -> u64 {
         if !TYPES.contains(&&*shape.kind) {
             return 0;
         }
@@ -72,7 +72,7 @@ impl Room {
     }
 
     /// Says whether keys of this [cost](Self::cost) fit; the error has the remedy.
-    pub(super) fn judge(&self, added_bytes: u64) -> Result<String, String> {
+    pub(crate) fn judge(&self, added_bytes: u64) -> Result<String, String> {
         let added_bytes = added_bytes * self.share_percent / 100;
         let free_bytes =
             (self.limit_bytes / 100 * FILLED_PERCENT_MAX).saturating_sub(self.used_bytes);
@@ -96,7 +96,7 @@ impl Room {
 
     /// Fails if the target has run full since this was measured. A full node refuses a copy, but a
     /// Redis takes it, and then evicts other keys or refuses the application's writes.
-    pub(super) async fn check_again(&self, scope: &Scope<'_>) -> Result<(), String> {
+    pub(crate) async fn check_again(&self, scope: &Scope<'_>) -> Result<(), String> {
         if self.side == Side::Cluster {
             return Ok(());
         }

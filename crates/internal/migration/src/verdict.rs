@@ -3,12 +3,12 @@
 //! This is a three-way merge of the key in the nodes, the key in the Redis, and the stamp that the
 //! move in has left in the ledger. Without a stamp, the clients of a prefix tell who owns the key.
 
-use super::content::{ABSENT, Content, FORBIDDEN};
-use super::stamp::Stamp;
+use crate::content::{ABSENT, Content, FORBIDDEN};
+use crate::stamp::Stamp;
 
 /// What a move back does with one key. Only `Replace` changes the Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// The Redis gets the key of the nodes, or loses its key if the nodes have none.
     Replace,
     /// Both sides have the same key.
@@ -23,7 +23,7 @@ pub(super) enum Verdict {
 
 /// What the ledger says about a key.
 #[derive(Clone, Copy)]
-pub(super) enum History {
+pub(crate) enum History {
     /// The key as a move has last read or written it in the Redis.
     Stamped(Stamp),
     /// The key has moved in without a stamp: its ledger has the first form.
@@ -34,18 +34,18 @@ pub(super) enum History {
 
 /// What a move back knows about a key besides its contents.
 #[derive(Clone, Copy)]
-pub(super) struct Evidence {
-    pub(super) history: History,
+pub(crate) struct Evidence {
+    pub(crate) history: History,
     /// Clients of the nodes have used the prefix.
-    pub(super) is_used: bool,
+    pub(crate) is_used: bool,
     /// A pattern of `--match` names the key.
-    pub(super) is_named: bool,
+    pub(crate) is_named: bool,
     /// Another client of the Redis has used the prefix while the move watched.
-    pub(super) is_used_by_others: bool,
+    pub(crate) is_used_by_others: bool,
 }
 
 impl Evidence {
-    pub(super) fn judge(self, in_nodes: &Content, in_redis: &Content) -> Verdict {
+    pub(crate) fn judge(self, in_nodes: &Content, in_redis: &Content) -> Verdict {
         if in_redis.kind == FORBIDDEN {
             // The plan refuses such keys, and so does Redis.
             return Verdict::Replace;

@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest as _, Sha256};
 
-use super::stamp::Stamp;
-use super::summary::Group;
-use super::verdict::History;
+use crate::stamp::Stamp;
+use crate::summary::Group;
+use crate::verdict::History;
 
 const MOVED: [u8; 8] = *b"+stamped";
 const LEFT_BEHIND: [u8; 8] = *b"-stamped";
@@ -29,13 +29,13 @@ type Fingerprint = u64;
 
 /// A set of keys, and the stamps of these and other keys.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     keys: BTreeSet<Fingerprint>,
     stamps: BTreeMap<Fingerprint, Stamp>,
 }
 
 /// The keys of the target that a move may delete if the source lacks them.
-pub(super) enum Deletable {
+pub(crate) enum Deletable {
     /// The target is the cluster, and has only copies.
     All,
     /// The target is the cluster, and may have keys from before `resp.move_from`.
@@ -47,7 +47,7 @@ pub(super) enum Deletable {
 }
 
 impl Ledger {
-    pub(super) fn from_bytes(bytes: &[u8]) -> Self {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
         let mut ledger = Self::default();
         let mut words: &[[u8; 8]] = bytes.as_chunks().0;
         loop {
@@ -74,7 +74,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         for key in &self.keys {
             if !self.stamps.contains_key(key) {
@@ -92,38 +92,38 @@ impl Ledger {
     }
 
     /// What a stored ledger gains when a move writes this key.
-    pub(super) fn entry(database: u8, name: &[u8], stamp: Stamp) -> Vec<u8> {
+    pub(crate) fn entry(database: u8, name: &[u8], stamp: Stamp) -> Vec<u8> {
         encode(MOVED, fingerprint(database, name), stamp)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    pub(super) fn contains(&self, database: u8, name: &[u8]) -> bool {
+    pub(crate) fn contains(&self, database: u8, name: &[u8]) -> bool {
         self.keys.contains(&fingerprint(database, name))
     }
 
-    pub(super) fn insert(&mut self, database: u8, name: &[u8]) {
+    pub(crate) fn insert(&mut self, database: u8, name: &[u8]) {
         self.keys.insert(fingerprint(database, name));
     }
 
     /// The stamp stays.
-    pub(super) fn remove(&mut self, database: u8, name: &[u8]) {
+    pub(crate) fn remove(&mut self, database: u8, name: &[u8]) {
         self.keys.remove(&fingerprint(database, name));
     }
 
-    pub(super) fn stamp(&self, database: u8, name: &[u8]) -> Option<Stamp> {
+    pub(crate) fn stamp(&self, database: u8, name: &[u8]) -> Option<Stamp> {
         self.stamps.get(&fingerprint(database, name)).copied()
     }
 
-    pub(super) fn set_stamp(&mut self, database: u8, name: &[u8], stamp: Stamp) {
+    pub(crate) fn set_stamp(&mut self, database: u8, name: &[u8], stamp: Stamp) {
         self.stamps.insert(fingerprint(database, name), stamp);
     }
 }
 
 impl Deletable {
-    pub(super) fn contains(&self, database: u8, name: &[u8]) -> bool {
+    pub(crate) fn contains(&self, database: u8, name: &[u8]) -> bool {
         match self {
             Self::All | Self::Selected => true,
             Self::Moved(ledger) => ledger.contains(database, name),
@@ -131,7 +131,7 @@ impl Deletable {
         }
     }
 
-    pub(super) fn history(&self, database: u8, name: &[u8]) -> History {
+    pub(crate) fn history(&self, database: u8, name: &[u8]) -> History {
         let Self::Moved(ledger) = self else { return History::NoLedger };
         match ledger.stamp(database, name) {
             Some(stamp) => History::Stamped(stamp),

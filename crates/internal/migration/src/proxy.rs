@@ -1,132 +1,133 @@
 //! Runs a client's command on the side that has the keys.
 
 use std::slice;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use keyspace::Key;
 use redis::{Cmd, Pipeline, Value};
 use resp::{Command, KeyCommand, KeyspaceCommand, Protocol, Reply, Request, Score};
 use tokio::time::timeout;
 
-use super::ledger::Ledger;
-use super::summary::Group;
-use super::upstream::{ANSWER_TIMEOUT, is_from_replica};
-use super::{Migration, Side, scripts};
-use crate::execute::slices;
-use crate::refusals::{Effect, Refusal};
-use crate::scripts::ScriptError;
-use crate::server::Shared;
-use crate::transactions::Part;
+use crate::ledger::Ledger;
+use crate::summary::Group;
+use crate::upstream::{ANSWER_TIMEOUT, is_from_replica};
+use crate::{Migration, PortScripts, Side, scripts};
 
 /// A command for keys, as the client has sent it and as it was understood.
-pub(crate) struct Call {
-    pub(crate) database: u8,
-    pub(crate) protocol: Protocol,
-    pub(crate) request: Request,
-    pub(crate) command: Command,
-    pub(crate) part: Option<Part>,
+pub struct Call {
+    /// The database that the client has selected.
+    pub database: u8,
+    /// The protocol in which the client expects the reply.
+    pub protocol: Protocol,
+    /// What Redis gets.
+    pub request: Request,
+    /// What the request means.
+    pub command: Command,
 }
 
-/// `local` is the work that runs the command in the cluster.
-pub(crate) fn route(
-    shared: Arc<Shared>,
-    migration: Arc<Migration>,
-    call: Call,
-    local: BoxFuture<'static, Reply>,
-) -> BoxFuture<'static, Reply> {
-    async move {
-        let outcome = run(&shared, &migration, &call, local).await;
-        outcome.unwrap_or_else(|refusal| shared.metrics.refuse(&refusal))
-    }
-    .boxed()
+/// Why a [`Call`] has no reply.
+#[derive(Debug, PartialEq, Eq)]
+pub enum CallError {
+    /// The command has run on neither side, for this reason.
+    NotRun(String),
+    /// Redis has not answered, for this reason. It may have run the command.
+    Unanswered(String),
+    /// `FLUSHDB` is refused until the keys have moved.
+    Flush,
+    /// The client must send the text of its script.
+    UnknownScript,
 }
 
-async fn run(
-    shared: &Shared,
-    migration: &Migration,
-    call: &Call,
-    local: BoxFuture<'static, Reply>,
-) -> Result<Reply, Refusal> {
-    if !migration.knows_side() {
-        let known = timeout(ANSWER_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
-        let reason = "this node does not know yet who has the keys; try again";
-        known.map_err(|_| Refusal::Upstream(Effect::Nothing, reason.to_owned()))?;
-    }
-    // Before the gate: the holder of a turn may wait there for a cutover, which waits for this command.
-    if let Some(part) = &call.part {
-        Box::pin(part.hold_turns(shared)).await;
-    }
-    let _running = migration.gate.read().await;
-    for name in call.names() {
-        migration.usage.lock().add(Group::of(call.database, name));
-    }
-    if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
-        && (migration.side() == Side::Redis || migration.state().is_moving)
-    {
-        return Err(Refusal::FlushDuringMove);
-    }
-    if migration.side() == Side::Redis {
-        let forwarded = Box::pin(run_in_redis(shared, migration, call)).await;
-        if let Some(reply) = forwarded.map_err(|reason| call.unanswered(reason))? {
-            return Ok(reply);
+impl Migration {
+    /// Waits until this node knows who has the keys. Call it before [`run`](Self::run).
+    ///
+    /// # Errors
+    /// A side has not been asked in time.
+    pub async fn wait_for_side(&self) -> Result<(), CallError> {
+        if !self.knows_side() {
+            let known = timeout(ANSWER_TIMEOUT, self.wait_until(Self::knows_side)).await;
+            let reason = "this node does not know yet who has the keys; try again";
+            known.map_err(|_| CallError::NotRun(reason.to_owned()))?;
         }
-    } else if migration.state().is_in_doubt {
-        return Err(Refusal::Upstream(
-            Effect::Nothing,
-            format!(
-                "{} has stopped answering at the end of a move, and may have the keys now",
-                migration.upstream.name()
-            ),
-        ));
+        Ok(())
     }
-    let reply = local.await;
-    migration.note_local_changes(changes(call.database, &call.command));
-    Ok(reply)
+
+    /// Runs a command on the side that has the keys. `local` is the work that runs it in the cluster.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn run(
+        &self,
+        port: &impl PortScripts,
+        call: &Call,
+        local: BoxFuture<'static, Reply>,
+    ) -> Result<Reply, CallError> {
+        let _running = self.gate.read().await;
+        for name in call.names() {
+            self.usage.lock().add(Group::of(call.database, name));
+        }
+        if matches!(call.command, Command::Keyspace(KeyspaceCommand::Clear))
+            && (self.side() == Side::Redis || self.state().is_moving)
+        {
+            return Err(CallError::Flush);
+        }
+        if self.side() == Side::Redis {
+            if let Some(reply) = Box::pin(run_in_redis(port, self, call)).await? {
+                return Ok(reply);
+            }
+        } else if self.state().is_in_doubt {
+            return Err(CallError::NotRun(format!(
+                "{} has stopped answering at the end of a move, and may have the keys now",
+                self.upstream.name()
+            )));
+        }
+        let reply = local.await;
+        self.note_local_changes(changes(call.database, &call.command));
+        Ok(reply)
+    }
 }
 
 /// The keys that a command may change, as a move notes them. One too many only costs a copy.
-pub(crate) fn changes(database: u8, command: &Command) -> Vec<Vec<u8>> {
+pub fn changes(database: u8, command: &Command) -> Vec<Vec<u8>> {
     command.changed_names().into_iter().map(|name| scripts::change(database, name)).collect()
 }
 
 /// `None` if the cluster must answer, as when it has the keys now, or the name is final and deleted.
 async fn run_in_redis(
-    shared: &Shared,
+    port: &impl PortScripts,
     migration: &Migration,
     call: &Call,
-) -> Result<Option<Reply>, String> {
+) -> Result<Option<Reply>, CallError> {
     let key = |name| Key { database: call.database, name };
     // A client must send each script that the nodes lack, also if Redis knows the script.
     if matches!(call.command, Command::Keyspace(KeyspaceCommand::ScriptExists(_))) {
         return Ok(None);
     }
     if let Some(script) = call.command.script()
-        && migration.rehearsal.asks_for_text(shared, script).await
+        && migration.rehearsal.asks_for_text(port, script).await
     {
-        return Ok(Some(Reply::error(&ScriptError::Unknown)));
+        return Err(CallError::UnknownScript);
     }
     // The markers of `resp.final` stay in the cluster. A logout must not fail for lack of one.
     let deleted = call.deleted_names();
     for name in deleted {
-        let _ = shared.keyspace.block_writes_if_final(key(name)).await;
+        let _ = migration.keyspace.block_writes_if_final(key(name)).await;
     }
     let guarded = match &call.command {
         Command::Key(name, _) if deleted.is_empty() => Some(key(name)),
         Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => None,
     };
     let is_write_blocked = async || match guarded {
-        Some(key) => shared.keyspace.is_write_blocked(key).await == Ok(true),
+        Some(key) => migration.keyspace.is_write_blocked(key).await == Ok(true),
         None => false,
     };
     if is_write_blocked().await {
         return Ok(None);
     }
-    let reply = forward(migration, call, command_for_redis(shared, call).await).await?;
+    let reply = forward(migration, call, command_for_redis(port, call).await).await?;
     if let Some(reply) = &reply {
-        migration.rehearsal.note(shared, &call.command, reply).await;
+        migration.rehearsal.note(port, &call.command, reply).await;
     }
     if let Some(key) = guarded
         && !call.command.changed_names().is_empty()
@@ -138,24 +139,22 @@ async fn run_in_redis(
     if let (Some(old_name), Some(Reply::Status("OK") | Reply::Integer(1))) =
         (call.renamed_name(), &reply)
     {
-        let _ = shared.keyspace.block_writes_if_final(key(old_name)).await;
+        let _ = migration.keyspace.block_writes_if_final(key(old_name)).await;
     }
     Ok(reply)
 }
 
 /// Some clients load their scripts only at their start. So the cluster keeps each loaded script for
 /// the time after a move, and a Redis that may lack it gets its text.
-async fn command_for_redis(shared: &Shared, call: &Call) -> Cmd {
-    let texts = &shared.scripts.texts;
+async fn command_for_redis(port: &impl PortScripts, call: &Call) -> Cmd {
     if let Command::Keyspace(KeyspaceCommand::ScriptLoad(text)) = &call.command {
-        texts.store(&shared.keyspace, text).await;
+        port.store(text).await;
     }
     if let Some(script) = call.command.script()
         && script.text.is_none()
-        && let Ok(Some(text)) = texts.find(&shared.keyspace, &script.digest).await
+        && let Ok(Some(text)) = port.find(&script.digest).await
     {
-        let arguments = slices(&call.request.arguments()[2..]);
-        return redis::cmd("EVAL").arg(&text[..]).arg(arguments).take();
+        return redis::cmd("EVAL").arg(&text[..]).arg(&call.arguments()[2..]).take();
     }
     call.to_redis()
 }
@@ -165,7 +164,7 @@ async fn forward(
     migration: &Migration,
     call: &Call,
     command: Cmd,
-) -> Result<Option<Reply>, String> {
+) -> Result<Option<Reply>, CallError> {
     let sent = send(migration, call, command).await;
     let mut was_too_late = false;
     if let Ok((_, phase)) = sent {
@@ -180,7 +179,7 @@ async fn forward(
     if migration.side() == Side::Cluster && may_repeat {
         return Ok(None);
     }
-    sent.map(|(value, _)| Some(reply(value)))
+    sent.map(|(value, _)| Some(reply(value))).map_err(CallError::Unanswered)
 }
 
 /// Returns the reply of Redis, and the phase after the command. This is no transaction, because a
@@ -225,21 +224,11 @@ async fn add_to_ledger(migration: &Migration, call: &Call, phase: u64) {
 
 impl Call {
     fn to_redis(&self) -> Cmd {
-        Cmd::new().arg(slices(self.request.arguments())).take()
+        Cmd::new().arg(self.arguments()).take()
     }
 
-    /// The error if Redis may have run the command.
-    fn unanswered(&self, reason: String) -> Refusal {
-        if self.command.script().is_some() {
-            let reason = format!("the script may or may not have run: {reason}");
-            return Refusal::Upstream(Effect::Addition, reason);
-        }
-        if self.adds() {
-            let reason = format!("the addition may or may not count: {reason}");
-            return Refusal::Upstream(Effect::Addition, reason);
-        }
-        let is_read = self.command.changed_names().is_empty();
-        Refusal::Upstream(if is_read { Effect::Nothing } else { Effect::Write }, reason)
+    fn arguments(&self) -> Vec<&[u8]> {
+        self.request.arguments().iter().map(AsRef::as_ref).collect()
     }
 
     /// The names that the command reads or changes.
@@ -254,7 +243,7 @@ impl Call {
     }
 
     /// True for a command that must not run twice.
-    fn adds(&self) -> bool {
+    pub fn adds(&self) -> bool {
         use KeyCommand::{AddDecimal, AddInteger};
         matches!(self.command, Command::Key(_, AddInteger(..) | AddDecimal(..)))
             || self.command.script().is_some()
@@ -305,24 +294,24 @@ fn reply(value: Value) -> Reply {
 
 #[cfg(test)]
 mod tests {
-    use replica::Replica;
     use resp::RequestParser;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
     use crate::Upstream;
+    use crate::tests::local_migration;
 
     /// Forwards a command to a Redis that has these phases before and after it, and answers 7 only
     /// after this node has learned that the keys have moved in.
     async fn forward_with_late_reply(
         name: &str,
         [mut phase, after]: [u64; 2],
-    ) -> Result<Option<Reply>, String> {
+    ) -> Result<Option<Reply>, CallError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         let upstream = Upstream::new("resp.move_from", &url, Side::Redis).unwrap();
-        let migration = Migration::new(&Replica::local().await.unwrap(), upstream);
+        let migration = Box::pin(local_migration(upstream)).await;
         let redis = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut parser = RequestParser::default();
@@ -347,7 +336,7 @@ mod tests {
         let bytes = redis::cmd(name).arg(arguments).get_packed_command();
         let request = RequestParser::default().parse(&mut &bytes[..], 1 << 20).unwrap().unwrap();
         let command = Command::parse(request.clone()).unwrap();
-        let call = Call { database: 0, protocol: Protocol::Resp2, request, command, part: None };
+        let call = Call { database: 0, protocol: Protocol::Resp2, request, command };
         tokio::select! {
             outcome = forward(&migration, &call, call.to_redis()) => outcome,
             never = redis => never,

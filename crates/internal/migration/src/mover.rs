@@ -6,17 +6,16 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, timeout};
 
-use super::clients::OtherClients;
-use super::control::{Move, Progress};
-use super::copy::Copier;
-use super::lease::{CUTOVER_TIMEOUT, Confirmations, Lease};
-use super::participant::store_phase;
-use super::plan::Plan;
-use super::scope::Scope;
-use super::store::{BATCH_KEYS, BATCH_TIMEOUT};
-use super::upstream::ANSWER_TIMEOUT;
-use super::{Migration, Side, scripts};
-use crate::server::Shared;
+use crate::clients::OtherClients;
+use crate::control::{Move, Progress};
+use crate::copy::Copier;
+use crate::lease::{CUTOVER_TIMEOUT, Confirmations, Lease};
+use crate::participant::store_phase;
+use crate::plan::Plan;
+use crate::scope::Scope;
+use crate::store::{BATCH_KEYS, BATCH_TIMEOUT};
+use crate::upstream::ANSWER_TIMEOUT;
+use crate::{Agreement, Migration, Side, scripts};
 
 /// Cutovers before a move gives up. Each one delays the application.
 const CUTOVERS_MAX: usize = 10;
@@ -41,8 +40,8 @@ struct Mover<'a> {
 }
 
 /// Runs a move until it ends or its client leaves. Returns the last line for the operator.
-pub(super) async fn run(
-    shared: &Shared,
+pub(crate) async fn run(
+    agreement: &Agreement,
     migration: &Migration,
     request: &Move,
     progress: &Progress,
@@ -50,9 +49,9 @@ pub(super) async fn run(
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let id = format!("{} {}", migration.replica.name(), now.as_nanos());
     let transfers = Box::new(migration.upstream.with_own_connections());
-    let scope = Scope::new(shared, migration, request, progress, &transfers, &id);
+    let scope = Scope::new(migration, request, progress, &transfers, &id);
     let outcome = tokio::select! {
-        outcome = run_steps(shared, &scope).boxed() => outcome,
+        outcome = run_steps(agreement, &scope).boxed() => outcome,
         never = transfers.keep_connections() => match never {},
         never = progress.keep_reporting() => match never {},
     };
@@ -66,11 +65,11 @@ pub(super) async fn run(
     outcome
 }
 
-async fn run_steps(shared: &Shared, scope: &Scope<'_>) -> Result<String, String> {
+async fn run_steps(agreement: &Agreement, scope: &Scope<'_>) -> Result<String, String> {
     let Scope { migration, request, progress, .. } = *scope;
     let known = timeout(NODES_TIMEOUT, migration.wait_until(Migration::knows_side)).await;
     known.map_err(|_| "this node has not joined its cluster; wait until it is ready")?;
-    if let Some(risk) = shared.agreement.yields_for() {
+    if let Some(risk) = agreement.yields_for() {
         return Err(risk.to_string());
     }
     if migration.side() == request.to {

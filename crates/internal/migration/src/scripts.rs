@@ -18,14 +18,14 @@ use std::time::Duration;
 
 use redis::Cmd;
 
-use super::ledger::Ledger;
-use super::stamp::READING_TOLERANCE_MS;
+use crate::ledger::Ledger;
+use crate::stamp::READING_TOLERANCE_MS;
 
 /// Keys that begin like this never move.
-pub(super) const PREFIX: &str = "replica-node:";
+pub(crate) const PREFIX: &str = "replica-node:";
 
 /// The code of the error for a move that Redis no longer knows.
-pub(super) const LOST: &str = "MOVELOST";
+pub(crate) const LOST: &str = "MOVELOST";
 
 /// Defines `read`, which returns the type, the time to live and the items of a key, and the time.
 const DEFINE_READ: &str = "local function read(name, bytes_max, items_max)
@@ -60,12 +60,12 @@ fn script_of_move(prefix: &str, id: &str, lua: &str) -> Cmd {
 }
 
 /// How the set of changed keys names a key.
-pub(super) fn change(database: u8, name: &[u8]) -> Vec<u8> {
+pub(crate) fn change(database: u8, name: &[u8]) -> Vec<u8> {
     [&[database], name].concat()
 }
 
 /// Notes changed keys if a move is running. Returns the phase.
-pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
+pub(crate) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
     let lua = "if #ARGV > 0 and call('exists', changed) == 1 then \
             call('del', KEYS[1]) \
             for i = 1, #ARGV do call('sadd', changed, ARGV[i]) end \
@@ -77,7 +77,7 @@ pub(super) fn note(prefix: &str, changes: &[Vec<u8>]) -> Cmd {
 /// Stores a node's confirmation, its changed keys and, unless they are empty, its reports, if a move
 /// is running. Returns the phase, the id of the move and the number of the cutover; the last two may
 /// be empty.
-pub(super) fn poll(
+pub(crate) fn poll(
     prefix: &str,
     node: &str,
     confirmation: &str,
@@ -97,7 +97,7 @@ pub(super) fn poll(
 }
 
 /// Begins a move. Returns false if another one is running, or Redis knows a later phase.
-pub(super) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd {
+pub(crate) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd {
     let lua = "local known, ours = tonumber(call('get', phase) or 0), tonumber(ARGV[2])
         if call('exists', move) == 1 or known > ours then return 0 end
         call('del', changed, cutover)
@@ -109,14 +109,14 @@ pub(super) fn begin(prefix: &str, id: &str, phase: u64, lease: Duration) -> Cmd 
     script(prefix, lua).arg(id).arg(phase).arg(millis(lease)).take()
 }
 
-pub(super) fn renew(prefix: &str, id: &str, lease: Duration) -> Cmd {
+pub(crate) fn renew(prefix: &str, id: &str, lease: Duration) -> Cmd {
     let lua = "call('pexpire', move, ARGV[2]) call('pexpire', changed, ARGV[2])";
     script_of_move(prefix, id, lua).arg(millis(lease)).take()
 }
 
 /// Returns the `node` (the confirmation), the `usage` or the `scripts` of each of these nodes. The
 /// text is empty if a node has sent none.
-pub(super) fn reports(prefix: &str, id: &str, topic: &str, nodes: &[String]) -> Cmd {
+pub(crate) fn reports(prefix: &str, id: &str, topic: &str, nodes: &[String]) -> Cmd {
     let lua = "local all = {}
         for i = 3, #ARGV do all[i - 2] = call('hget', move, ARGV[2] .. ' ' .. ARGV[i]) or '' end
         return all";
@@ -124,7 +124,7 @@ pub(super) fn reports(prefix: &str, id: &str, topic: &str, nodes: &[String]) -> 
 }
 
 /// Removes and returns up to `count` changed keys. Returns none only if there is none.
-pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
+pub(crate) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
     let lua = "local taken = {}
         for _, key in ipairs(call('srandmember', changed, ARGV[2])) do
             if key ~= '' then call('srem', changed, key) taken[#taken + 1] = key end
@@ -133,18 +133,18 @@ pub(super) fn take_changes(prefix: &str, id: &str, count: usize) -> Cmd {
     script_of_move(prefix, id, lua).arg(count).take()
 }
 
-pub(super) fn begin_cutover(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
+pub(crate) fn begin_cutover(prefix: &str, id: &str, number: &str, length: Duration) -> Cmd {
     let lua = "call('set', cutover, ARGV[2], 'px', ARGV[3])";
     script_of_move(prefix, id, lua).arg(number).arg(millis(length)).take()
 }
 
 /// Lets the nodes go on. If this succeeds, no [`finish`] has succeeded, nor will a delayed one.
-pub(super) fn end_cutover(prefix: &str, id: &str) -> Cmd {
+pub(crate) fn end_cutover(prefix: &str, id: &str) -> Cmd {
     script_of_move(prefix, id, "call('del', cutover)")
 }
 
 /// Ends the move with a new phase. Returns false if the cutover is over, or a changed key is left.
-pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
+pub(crate) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
     let lua = "if call('get', cutover) ~= ARGV[2] or call('scard', changed) > 1 then return 0 end
         call('set', phase, ARGV[3])
         call('del', move, changed, cutover, ARGV[4], ARGV[5])
@@ -159,22 +159,22 @@ pub(super) fn finish(prefix: &str, id: &str, cutover: &str, phase: u64) -> Cmd {
 }
 
 /// Ends the move without a new phase.
-pub(super) fn abandon(prefix: &str, id: &str) -> Cmd {
+pub(crate) fn abandon(prefix: &str, id: &str) -> Cmd {
     let lua = "if call('hget', move, 'id') == ARGV[1] then call('del', move, changed, cutover) end";
     script(prefix, lua).arg(id).take()
 }
 
-pub(super) fn read_ledger(prefix: &str, phase: u64) -> Cmd {
+pub(crate) fn read_ledger(prefix: &str, phase: u64) -> Cmd {
     redis::cmd("GET").arg(ledger_name(prefix, phase)).take()
 }
 
-pub(super) fn write_ledger(prefix: &str, phase: u64, ledger: &Ledger) -> Cmd {
+pub(crate) fn write_ledger(prefix: &str, phase: u64, ledger: &Ledger) -> Cmd {
     let lua = "call('del', KEYS[1]) call('set', ARGV[1], ARGV[2])";
     script(prefix, lua).arg(ledger_name(prefix, phase)).arg(ledger.to_bytes()).take()
 }
 
 /// Does nothing if Redis has no ledger, because a part would pass for the whole.
-pub(super) fn extend_ledger(prefix: &str, phase: u64, more: &Ledger) -> Cmd {
+pub(crate) fn extend_ledger(prefix: &str, phase: u64, more: &Ledger) -> Cmd {
     let lua = "call('del', KEYS[1])
         if call('exists', ARGV[1]) == 1 then call('append', ARGV[1], ARGV[2]) end";
     script(prefix, lua).arg(ledger_name(prefix, phase)).arg(more.to_bytes()).take()
@@ -182,7 +182,7 @@ pub(super) fn extend_ledger(prefix: &str, phase: u64, more: &Ledger) -> Cmd {
 
 /// Runs each command of the scripts in this file on a key that it deletes again. Returns the names
 /// of those that fail.
-pub(super) fn try_commands(prefix: &str) -> Cmd {
+pub(crate) fn try_commands(prefix: &str) -> Cmd {
     let lua = "local refused = {}
         for _, command in ipairs({
             {'append', 1}, {'exists'}, {'get'}, {'hget', 1}, {'hgetall'}, {'hlen'}, {'hscan', 0},
@@ -201,7 +201,7 @@ pub(super) fn try_commands(prefix: &str) -> Cmd {
 
 /// Returns the type, the number of elements and the bytes of each key. It reads only about a
 /// hundred elements of a key, because Redis serves nobody else meanwhile.
-pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
+pub(crate) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
     let lua = "call('select', ARGV[1])
         local keys = {}
         for i = 2, #ARGV do
@@ -225,7 +225,7 @@ pub(super) fn measure(prefix: &str, database: u8, names: &[Vec<u8>]) -> Cmd {
 
 /// Returns the type, the time to live and the items of each key, and the time of its reading. It
 /// returns no items of a type that the port lacks, nor more than the limits allow.
-pub(super) fn read(
+pub(crate) fn read(
     prefix: &str,
     database: u8,
     names: &[Vec<u8>],
@@ -250,7 +250,7 @@ pub(super) fn read(
 /// For each key, add: its name; the checksum and the expiry of the old key; the entry for the ledger;
 /// and the type, the expiry, the number of items and the items of the new key. A key without items
 /// is deleted. The entries let the next move tell these writes from those of other clients.
-pub(super) fn write(prefix: &str, id: &str, database: u8, phase: u64) -> Cmd {
+pub(crate) fn write(prefix: &str, id: &str, database: u8, phase: u64) -> Cmd {
     let lua = r"call('select', ARGV[2])
         local at, entries, refused = 5, {}, {}
         while at <= #ARGV do

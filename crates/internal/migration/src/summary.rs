@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::content::Shape;
+use crate::content::Shape;
 
 /// Most lines of a summary. Further prefixes count as one.
 const GROUPS_MAX: usize = 40;
@@ -16,21 +16,21 @@ const WORDS_MAX: usize = 3;
 
 /// The keys of a database that have the same prefix.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Group {
-    pub(super) database: u8,
+pub(crate) struct Group {
+    pub(crate) database: u8,
     /// It may be empty, and has neither blanks nor control characters.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
 }
 
 /// Keys by database and name.
-pub(super) type Shapes = BTreeMap<(u8, Vec<u8>), Shape>;
+pub(crate) type Shapes = BTreeMap<(u8, Vec<u8>), Shape>;
 
 /// How many keys of each type each group has, and the bytes of their values.
 #[derive(Default)]
-pub(super) struct Summary(BTreeMap<String, (u64, u64)>);
+pub(crate) struct Summary(BTreeMap<String, (u64, u64)>);
 
 impl Group {
-    pub(super) fn of(database: u8, name: &[u8]) -> Self {
+    pub(crate) fn of(database: u8, name: &[u8]) -> Self {
         Self { database, prefix: prefix(name) }
     }
 }
@@ -42,7 +42,7 @@ impl fmt::Display for Group {
 }
 
 impl Summary {
-    pub(super) fn of(shapes: &Shapes) -> Self {
+    pub(crate) fn of(shapes: &Shapes) -> Self {
         let mut summary = Self::default();
         for ((database, name), shape) in shapes {
             summary.add(*database, name, shape);
@@ -50,7 +50,7 @@ impl Summary {
         summary
     }
 
-    pub(super) fn add(&mut self, database: u8, name: &[u8], shape: &Shape) {
+    pub(crate) fn add(&mut self, database: u8, name: &[u8], shape: &Shape) {
         let mut group = format!("{} {}", shape.kind.escape_debug(), Group::of(database, name));
         if self.0.len() >= GROUPS_MAX && !self.0.contains_key(&group) {
             group = "with other prefixes".to_owned();
@@ -60,16 +60,16 @@ impl Summary {
         *bytes += shape.bytes as u64;
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn keys(&self) -> u64 {
+    pub(crate) fn keys(&self) -> u64 {
         self.0.values().map(|(keys, _)| keys).sum()
     }
 
     /// The title and one line for each group; nothing if there is no key.
-    pub(super) fn lines(&self, title: &str) -> Vec<String> {
+    pub(crate) fn lines(&self, title: &str) -> Vec<String> {
         if self.is_empty() {
             return Vec::new();
         }
@@ -84,7 +84,7 @@ impl Summary {
     }
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     const KIB: u64 = 1 << 10;
     const MIB: u64 = 1 << 20;
     match bytes {

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio::time::{Instant, timeout};
 
-use super::Side;
-use super::control::WATCH_DEFAULT;
-use super::scope::{Scope, is_housekeeping};
-use super::scripts::PREFIX;
-use super::summary::Group;
-use super::upstream::{ANSWER_TIMEOUT, CLIENT_NAME, Upstream};
-use super::usage::Usage;
+use crate::Side;
+use crate::control::WATCH_DEFAULT;
+use crate::scope::{Scope, is_housekeeping};
+use crate::scripts::PREFIX;
+use crate::summary::Group;
+use crate::upstream::{ANSWER_TIMEOUT, CLIENT_NAME, Upstream};
+use crate::usage::Usage;
 
 /// The default watch ends after this many forwarded commands, because `MONITOR` slows a busy Redis.
 /// Every instance behind a balancer has had requests by then.
@@ -46,7 +46,7 @@ const SENTINEL_NAME_PREFIX: &str = "sentinel-";
 
 /// What is known about the clients of the Redis that are no nodes.
 #[derive(Default)]
-pub(super) struct OtherClients {
+pub(crate) struct OtherClients {
     /// The addresses of the nodes' connections.
     nodes: BTreeSet<String>,
     hosts: BTreeSet<String>,
@@ -73,14 +73,14 @@ struct Sighting<'a> {
 
 impl OtherClients {
     /// Looks only at the open connections.
-    pub(super) async fn connected(redis: &Upstream) -> Self {
+    pub(crate) async fn connected(redis: &Upstream) -> Self {
         let mut clients = Self::default();
         clients.failure = clients.list(redis).await.err();
         clients
     }
 
     /// Also watches the commands for as long as the operator has asked.
-    pub(super) async fn watch(scope: &Scope<'_>) -> Self {
+    pub(crate) async fn watch(scope: &Scope<'_>) -> Self {
         scope.progress.set("watching the Redis for other clients".to_owned());
         let mut clients = Self::default();
         clients.failure = clients.monitor(scope).await.err();
@@ -92,7 +92,7 @@ impl OtherClients {
     }
 
     /// What was checked, for the plan.
-    pub(super) fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         if let Some(failure) = &self.failure {
             format!("not checked whether other clients use the Redis: {failure}")
         } else if self.hosts.is_empty() && self.watched.is_zero() {
@@ -109,17 +109,17 @@ impl OtherClients {
         }
     }
 
-    pub(super) fn are_present(&self) -> bool {
+    pub(crate) fn are_present(&self) -> bool {
         !self.hosts.is_empty()
     }
 
     /// The prefixes that other clients have used.
-    pub(super) fn groups(&self) -> BTreeSet<Group> {
+    pub(crate) fn groups(&self) -> BTreeSet<Group> {
         self.uses.iter().map(|(_, group)| group.clone()).collect()
     }
 
     /// Why the keys must not move in, with the remedy.
-    pub(super) fn obstacle(&self, scope: &Scope<'_>, usage: &Usage) -> Option<String> {
+    pub(crate) fn obstacle(&self, scope: &Scope<'_>, usage: &Usage) -> Option<String> {
         let redis = scope.migration.upstream.name();
         if let Some((host, group)) = self.uses.iter().find(|(_, group)| usage.contains(group)) {
             return Some(format!(
@@ -240,7 +240,7 @@ impl<'a> Sighting<'a> {
 }
 
 /// What a move in would say if it could not look for other clients.
-pub(super) async fn try_to_look(redis: &Upstream) -> Result<(), String> {
+pub(crate) async fn try_to_look(redis: &Upstream) -> Result<(), String> {
     redis.monitor().await.map_err(|failure| unchecked(&failure))?;
     OtherClients::default().list(redis).await.map_err(|failure| unchecked(&failure))
 }

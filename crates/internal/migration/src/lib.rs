@@ -14,6 +14,9 @@
 //! - **Back.** Each node notes the keys itself, and sends them before it confirms the cutover. It
 //!   goes on only when it knows how that has ended. A restart loses the notes, and fails the move.
 //!
+//! The Redis port calls this crate, which knows no connection of a client and runs no Lua. The trait
+//! [`PortScripts`] is all that it asks of the port.
+//!
 //! ```text
 //! every node   proxy        runs a client's command on the side that has the keys
 //!              usage        which prefixes those commands name
@@ -63,16 +66,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use keyspace::{MESSAGES_WAITING_MAX, Message};
 use parking_lot::Mutex;
-use replica::keyspace::cluster_mark;
+use replica::keyspace::{Keyspace, cluster_mark};
 use replica::{PeerStatus, Replica};
 use tokio::sync::{RwLock, broadcast, watch};
 
-pub(crate) use agreement::{Agreement, guard, watch_other_ports};
-pub(crate) use control::{Control, connect};
-pub use control::{Move, request_move};
-pub(crate) use participant::participate;
-pub(crate) use proxy::{Call, changes, route};
+pub use agreement::{Agreement, watch_other_ports};
+pub use control::{Control, Move, connect, request_move};
+pub use participant::participate;
+pub use proxy::{Call, CallError, changes};
 use rehearsal::Rehearsal;
+pub use rehearsal::{Needs, PortScripts};
 pub use upstream::Upstream;
 use usage::Usage;
 
@@ -96,9 +99,10 @@ impl Side {
 }
 
 /// The part of a port that has a Redis in `resp.move_from` or `resp.move_to`.
-pub(crate) struct Migration {
+pub struct Migration {
     upstream: Upstream,
     replica: Replica,
+    keyspace: Keyspace,
     state: watch::Sender<State>,
     /// Each command has a read lock while it runs. A cutover is the write lock.
     gate: RwLock<()>,
@@ -136,13 +140,15 @@ enum Contact {
 }
 
 impl Migration {
-    pub(crate) fn new(replica: &Replica, mut upstream: Upstream) -> Self {
+    /// Commands wait until the tasks of [`participate`] have asked both sides.
+    pub fn new(replica: &Replica, keyspace: &Keyspace, mut upstream: Upstream) -> Self {
         if let Some(mark) = cluster_mark(replica) {
             upstream.prefix = format!("{}{mark:016x}:", scripts::PREFIX);
         }
         Self {
             upstream,
             replica: replica.clone(),
+            keyspace: keyspace.clone(),
             state: watch::Sender::default(),
             gate: RwLock::default(),
             unsent_changes: Mutex::default(),
@@ -153,18 +159,19 @@ impl Migration {
         }
     }
 
-    pub(crate) fn side(&self) -> Side {
+    /// Who has the keys, as far as this node knows.
+    pub fn side(&self) -> Side {
         Side::in_phase(self.phase())
     }
 
     /// True if a read of this node's store needs no further check.
-    pub(crate) fn may_read_locally(&self) -> bool {
+    pub fn may_read_locally(&self) -> bool {
         let state = self.state();
         state.knows_side() && !state.is_moving && self.side() == Side::Cluster
     }
 
     /// Why commands fail, for `/health`.
-    pub(crate) fn problem(&self) -> Option<&'static str> {
+    pub fn problem(&self) -> Option<&'static str> {
         if !self.lacks_redis() {
             None
         } else if self.upstream.may_be_retired() {
@@ -183,7 +190,8 @@ impl Migration {
         state.redis != Contact::Answering && (self.side() == Side::Redis || state.is_in_doubt)
     }
 
-    pub(crate) fn messages(&self) -> broadcast::Receiver<Message> {
+    /// The messages for subscribers from now on, from the side that has the keys.
+    pub fn messages(&self) -> broadcast::Receiver<Message> {
         self.messages.subscribe()
     }
 
@@ -221,7 +229,7 @@ impl Migration {
     }
 
     /// Notes the keys of a command that has run in the cluster, if they are moving back.
-    pub(crate) fn note_local_changes(&self, changes: Vec<Vec<u8>>) {
+    pub fn note_local_changes(&self, changes: Vec<Vec<u8>>) {
         if self.state().is_moving && self.side() == Side::Cluster {
             self.note_changes(changes);
         }
@@ -252,10 +260,15 @@ const fn has_caught_up(peer: &PeerStatus) -> bool {
 mod tests {
     use super::*;
 
+    pub(crate) async fn local_migration(upstream: Upstream) -> Migration {
+        let replica = Replica::local().await.unwrap();
+        Migration::new(&replica, &Keyspace::start(&replica, |_| false).unwrap(), upstream)
+    }
+
     #[tokio::test]
     async fn bound_unsent_changes_max() {
         let upstream = Upstream::new("resp.move_to", "redis://127.0.0.1", Side::Cluster).unwrap();
-        let migration = Migration::new(&Replica::local().await.unwrap(), upstream);
+        let migration = local_migration(upstream).await;
         migration.note_changes((0..UNSENT_CHANGES_MAX).map(|number| number.to_be_bytes().to_vec()));
         assert_eq!(migration.overflows.load(Ordering::Relaxed), 0);
         migration.note_changes([b"one more".to_vec()]);

@@ -15,18 +15,19 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::lease::{CUTOVER_TIMEOUT, STEP_INTERVAL};
-use super::upstream::ANSWER_TIMEOUT;
-use super::{Contact, Migration, Side, has_caught_up, scripts};
+use crate::lease::{CUTOVER_TIMEOUT, STEP_INTERVAL};
+use crate::upstream::ANSWER_TIMEOUT;
+use crate::{Contact, Migration, Side, has_caught_up, scripts};
 
 /// How often a node asks both sides while no move is running.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where the cluster stores the phase. No client can select this database.
 const PHASE: Key<'static> = Key { database: DATABASES, name: b"phase" };
 
 /// Starts the tasks. They end when the result is dropped.
-pub(crate) fn participate(migration: &Arc<Migration>, keyspace: &Keyspace) -> JoinSet<()> {
+pub fn participate(migration: &Arc<Migration>) -> JoinSet<()> {
+    let keyspace = &migration.keyspace;
     let mut tasks = JoinSet::new();
     tasks.spawn(poll_redis(migration.clone()));
     tasks.spawn(poll_cluster(migration.clone(), keyspace.clone()));
@@ -39,15 +40,15 @@ pub(crate) fn participate(migration: &Arc<Migration>, keyspace: &Keyspace) -> Jo
 
 /// A step of a move. Both texts are empty while there is none.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct MoveStep {
+pub(crate) struct MoveStep {
     /// The id of the move: the name of its node, a blank, and a number.
-    pub(super) id: String,
-    pub(super) cutover: String,
+    pub(crate) id: String,
+    pub(crate) cutover: String,
 }
 
 impl MoveStep {
     /// The part of a confirmation that says which notes the node has, if it confirms this step.
-    pub(super) fn confirmed_by<'a>(&self, confirmation: &'a str) -> Option<&'a str> {
+    pub(crate) fn confirmed_by<'a>(&self, confirmation: &'a str) -> Option<&'a str> {
         confirmation.strip_prefix(&self.confirmation(""))
     }
 
@@ -219,12 +220,12 @@ async fn warn_of_earlier_move(migration: &Migration) {
     }
 }
 
-pub(super) async fn stored_phase(keyspace: &Keyspace) -> keyspace::Result<u64> {
+pub(crate) async fn stored_phase(keyspace: &Keyspace) -> keyspace::Result<u64> {
     let text = keyspace.peek(PHASE).await?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&text).parse().unwrap_or(0))
 }
 
-pub(super) async fn store_phase(keyspace: &Keyspace, phase: u64) -> keyspace::Result<()> {
+pub(crate) async fn store_phase(keyspace: &Keyspace, phase: u64) -> keyspace::Result<()> {
     let text = phase.to_string();
     keyspace.set(PHASE, text.as_bytes(), Expiry::Never, Condition::Always).await.map(drop)
 }

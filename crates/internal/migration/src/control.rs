@@ -19,9 +19,7 @@ use resp::{DATABASES, NAME_BYTES_MAX, Reply, Request};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::sleep;
 
-use super::{Side, mover};
-use crate::operators;
-use crate::server::Shared;
+use crate::{Agreement, Migration, Side, mover};
 
 const COMMAND: &str = "REPLICA.MOVE";
 
@@ -33,7 +31,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a move watches for other clients, unless the operator names a time. Balancers check
 /// their instances at least this often.
-pub(super) const WATCH_DEFAULT: Duration = Duration::from_secs(10);
+pub(crate) const WATCH_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Lines that wait for the client.
 const LINES_WAITING_MAX: usize = 16;
@@ -94,7 +92,11 @@ pub fn request_move(
     }
 }
 
-pub(crate) fn connect(
+/// Opens a blocking connection to the port of a node, for the commands of an operator.
+///
+/// # Errors
+/// The port cannot be reached, or refuses the password.
+pub fn connect(
     address: &RespAddress,
     password: Option<&str>,
 ) -> Result<redis::Connection, RedisError> {
@@ -173,44 +175,52 @@ impl Move {
 }
 
 /// The move of one connection, if it has started one.
-pub(crate) struct Control {
+pub struct Control {
     /// The address of the client; `None` on a Unix socket.
-    pub(crate) from: Option<SocketAddr>,
+    pub from: Option<SocketAddr>,
     lines: Option<Arc<Mutex<mpsc::Receiver<Reply>>>>,
 }
 
 impl Control {
-    pub(crate) const fn new(from: Option<SocketAddr>) -> Self {
+    /// For a connection that has started no move.
+    #[must_use]
+    pub const fn new(from: Option<SocketAddr>) -> Self {
         Self { from, lines: None }
     }
 
-    /// The work for the request of an operator; `None` if it is another command.
-    pub(crate) fn handle(
+    /// The work for `REPLICA.MOVE`; `None` if the request is another command.
+    pub fn handle(
         &mut self,
-        shared: &Arc<Shared>,
+        migration: Option<&Arc<Migration>>,
+        agreement: &Arc<Agreement>,
         request: &Request,
     ) -> Option<BoxFuture<'static, Reply>> {
         let (command, arguments) = request.arguments().split_first()?;
         if !command.eq_ignore_ascii_case(COMMAND.as_bytes()) {
-            return operators::handle(shared, self.from, request);
+            return None;
         }
         if let (Some(lines), []) = (self.lines.clone(), arguments) {
             return Some(
                 async move { lines.lock().await.recv().await.unwrap_or(Reply::Null) }.boxed(),
             );
         }
-        let reply = self.start(shared.clone(), arguments);
+        let reply = self.start(migration.cloned(), agreement.clone(), arguments);
         Some(async { reply }.boxed())
     }
 
-    fn start(&mut self, shared: Arc<Shared>, arguments: &[Bytes]) -> Reply {
+    fn start(
+        &mut self,
+        migration: Option<Arc<Migration>>,
+        agreement: Arc<Agreement>,
+        arguments: &[Bytes],
+    ) -> Reply {
         let Some(request) = Move::from_pairs(arguments).filter(|_| !arguments.is_empty()) else {
             return failure(&format!(
                 "an option is not valid; a pattern has at most {NAME_BYTES_MAX} bytes, and a \
                  database is below {DATABASES}"
             ));
         };
-        let Some(migration) = shared.migration.clone() else {
+        let Some(migration) = migration else {
             let setting = if request.to == Side::Cluster { "move_from" } else { "move_to" };
             return failure(&format!(
                 "this node knows no Redis; restart all nodes with its URL in resp.{setting}"
@@ -222,7 +232,7 @@ impl Control {
         tokio::spawn(async move {
             let state = parking_lot::Mutex::new("starting".into());
             let progress = Progress { lines, state, moved_keys: AtomicU64::new(0) };
-            let outcome = mover::run(&shared, &migration, &request, &progress).await;
+            let outcome = mover::run(&agreement, &migration, &request, &progress).await;
             if let Some(mut change) = change {
                 change.sessions = progress.moved_keys.load(Ordering::Relaxed);
                 let error = outcome.as_ref().err().map(|problem| problem.replace('\n', "; "));
@@ -255,27 +265,27 @@ fn failure(problem: &str) -> Reply {
 }
 
 /// What a move tells its client.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     lines: mpsc::Sender<Reply>,
     state: parking_lot::Mutex<String>,
     /// Set when the move has succeeded.
-    pub(super) moved_keys: AtomicU64,
+    pub(crate) moved_keys: AtomicU64,
 }
 
 impl Progress {
     /// Says what the move is doing. The client sees it at the next report.
-    pub(super) fn set(&self, state: String) {
+    pub(crate) fn set(&self, state: String) {
         *self.state.lock() = state;
     }
 
-    pub(super) async fn print(&self, lines: impl IntoIterator<Item = String>) {
+    pub(crate) async fn print(&self, lines: impl IntoIterator<Item = String>) {
         for line in lines {
             self.send(line.into_bytes().into()).await;
         }
     }
 
     /// Runs a step of the move, unless the client leaves before its end.
-    pub(super) async fn unless_interrupted<T>(
+    pub(crate) async fn unless_interrupted<T>(
         &self,
         step: BoxFuture<'_, Result<T, String>>,
     ) -> Result<T, String> {
@@ -286,7 +296,7 @@ impl Progress {
         }
     }
 
-    pub(super) async fn keep_reporting(&self) -> Infallible {
+    pub(crate) async fn keep_reporting(&self) -> Infallible {
         loop {
             sleep(PROGRESS_INTERVAL).await;
             // A client that does not read misses it.

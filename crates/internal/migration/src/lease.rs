@@ -9,18 +9,18 @@ use redis::{Cmd, FromRedisValue};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::participant::MoveStep;
-use super::rehearsal::ScriptReport;
-use super::scope::Scope;
-use super::upstream::ANSWER_TIMEOUT;
-use super::usage::Usage;
-use super::{Side, has_caught_up, scripts};
+use crate::participant::MoveStep;
+use crate::rehearsal::ScriptReport;
+use crate::scope::Scope;
+use crate::upstream::ANSWER_TIMEOUT;
+use crate::usage::Usage;
+use crate::{Side, has_caught_up, scripts};
 
 /// The longest time for which nodes hold their commands. redis-py gives up after 5 s.
-pub(super) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often nodes look at a running move.
-pub(super) const STEP_INTERVAL: Duration = Duration::from_millis(25);
+pub(crate) const STEP_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Redis forgets a move after this time without a sign of its node.
 const LEASE: Duration = Duration::from_secs(15);
@@ -33,21 +33,21 @@ const CHANGES_AT_ONCE: usize = 1_024;
 const REQUESTS_MAX: usize = 1_024;
 
 /// The right to change the side that no client uses. Only one move has it at a time.
-pub(super) struct Lease<'a> {
+pub(crate) struct Lease<'a> {
     scope: &'a Scope<'a>,
     id: &'a str,
     /// The phase before the move.
-    pub(super) phase: u64,
+    pub(crate) phase: u64,
     /// Redis counts the lease from this time, or from a later one.
     renewed: Mutex<Instant>,
 }
 
 /// For each member, which notes of changed keys it has.
-pub(super) type Confirmations = BTreeMap<String, String>;
+pub(crate) type Confirmations = BTreeMap<String, String>;
 
 impl<'a> Lease<'a> {
     /// `None` if another move has done the work.
-    pub(super) async fn take(scope: &'a Scope<'a>) -> Result<Option<Self>, String> {
+    pub(crate) async fn take(scope: &'a Scope<'a>) -> Result<Option<Self>, String> {
         let id = scope.id;
         let until = Instant::now() + LEASE + ANSWER_TIMEOUT;
         while Instant::now() < until {
@@ -66,7 +66,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Runs a step while it renews the lease, and stops the step if the lease is lost.
-    pub(super) async fn hold<T>(
+    pub(crate) async fn hold<T>(
         &self,
         step: BoxFuture<'_, Result<T, String>>,
     ) -> Result<T, String> {
@@ -79,18 +79,18 @@ impl<'a> Lease<'a> {
     }
 
     /// Which keys the clients of these nodes use. A node reports that with its first confirmation.
-    pub(super) async fn usage(&self, confirmed: &Confirmations) -> Result<Usage, String> {
+    pub(crate) async fn usage(&self, confirmed: &Confirmations) -> Result<Usage, String> {
         Ok(Usage::from_reports(&self.reports("usage", confirmed).await?))
     }
 
     /// What the scripts need that these nodes have forwarded before their last confirmation.
-    pub(super) async fn scripts(&self, confirmed: &Confirmations) -> Result<ScriptReport, String> {
+    pub(crate) async fn scripts(&self, confirmed: &Confirmations) -> Result<ScriptReport, String> {
         let reports = self.reports("scripts", confirmed).await?;
         Ok(ScriptReport::from_reports(&reports, &self.scope.request.ignored_scripts))
     }
 
     /// The keys that clients have changed since the last call.
-    pub(super) async fn take_changes(&self) -> Result<BTreeSet<Vec<u8>>, String> {
+    pub(crate) async fn take_changes(&self) -> Result<BTreeSet<Vec<u8>>, String> {
         let mut changes = BTreeSet::new();
         for _ in 0..REQUESTS_MAX {
             let taken: Vec<Vec<u8>> =
@@ -106,7 +106,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Asks all nodes to hold their commands, and returns until when.
-    pub(super) async fn begin_cutover(&self, cutover: &str) -> Result<Instant, String> {
+    pub(crate) async fn begin_cutover(&self, cutover: &str) -> Result<Instant, String> {
         let end = Instant::now() + CUTOVER_TIMEOUT;
         self.ask::<()>(scripts::begin_cutover(self.prefix(), self.id, cutover, CUTOVER_TIMEOUT))
             .await?;
@@ -114,19 +114,19 @@ impl<'a> Lease<'a> {
     }
 
     /// If this succeeds, the keys have certainly not moved.
-    pub(super) async fn end_cutover(&self) -> Result<(), String> {
+    pub(crate) async fn end_cutover(&self) -> Result<(), String> {
         self.ask(scripts::end_cutover(self.prefix(), self.id)).await
     }
 
     /// Gives the keys to the target. Returns false if the cutover is over, or a change is left.
-    pub(super) async fn finish(&self, cutover: &str) -> Result<bool, String> {
+    pub(crate) async fn finish(&self, cutover: &str) -> Result<bool, String> {
         let finished =
             self.ask(scripts::finish(self.prefix(), self.id, cutover, self.phase + 1)).await;
         finished.map_err(|problem| format!("{problem}\nthe keys may have moved; repeat to see"))
     }
 
     /// Waits until all other nodes have the copied keys.
-    pub(super) async fn catch_up(&self, until: Instant) -> bool {
+    pub(crate) async fn catch_up(&self, until: Instant) -> bool {
         loop {
             let peers = self.scope.migration.replica.status().peers;
             let mut peers = peers.iter().filter(|it| !self.is_ignored(&it.name));
@@ -141,7 +141,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Waits until all members have confirmed a step. The inner error names the others.
-    pub(super) async fn confirmations(
+    pub(crate) async fn confirmations(
         &self,
         cutover: &str,
         until: Instant,

@@ -12,16 +12,17 @@ use resp::{Protocol, Score};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
-use super::content::{ABSENT, Content, FORBIDDEN, Shape, score};
-use super::{Upstream, scripts};
-use crate::execute::kind_name;
-use crate::limits::COMMAND_BYTES_MAX;
+use crate::content::{ABSENT, Content, FORBIDDEN, Shape, score};
+use crate::{Upstream, scripts};
 
 /// Keys in one request to Redis, which serves no other client meanwhile.
-pub(super) const BATCH_KEYS: usize = 256;
+pub(crate) const BATCH_KEYS: usize = 256;
+
+/// Most bytes of a key that is read from Redis. No key of the cluster holds as many.
+const READ_BYTES_MAX: usize = 8 << 20;
 
 /// Most fields or members of a key that moves. Redis serves no other client while it reads them.
-pub(super) const ELEMENTS_MAX: usize = 65_536;
+pub(crate) const ELEMENTS_MAX: usize = 65_536;
 
 /// Keys that are read or written in the cluster at once. Each write waits for the other nodes.
 const KEYS_AT_ONCE: usize = 128;
@@ -33,17 +34,17 @@ const FIELDS_AT_ONCE: usize = 256;
 const MEMBERS_AT_ONCE: usize = 4_096;
 
 /// How long Redis may take for a batch.
-pub(super) const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
-pub(super) enum Store<'a> {
+pub(crate) enum Store<'a> {
     Redis(&'a Upstream),
     Cluster(&'a Keyspace),
 }
 
 impl Store<'_> {
     /// The databases that may have keys, and how many, if that is known.
-    pub(super) async fn databases(self) -> Result<BTreeMap<u64, Option<u64>>, String> {
+    pub(crate) async fn databases(self) -> Result<BTreeMap<u64, Option<u64>>, String> {
         let redis = match self {
             Self::Redis(redis) => redis,
             Self::Cluster(keys) => {
@@ -61,7 +62,7 @@ impl Store<'_> {
     }
 
     /// The next cursor, which is 0 at the end, and some names.
-    pub(super) async fn scan(
+    pub(crate) async fn scan(
         self,
         database: u8,
         cursor: u64,
@@ -79,7 +80,7 @@ impl Store<'_> {
     }
 
     /// The reply of `TYPE` for each name.
-    pub(super) async fn types(
+    pub(crate) async fn types(
         self,
         database: u8,
         names: &[Vec<u8>],
@@ -105,7 +106,7 @@ impl Store<'_> {
             Self::Cluster(keys) => {
                 let kind = |at: usize| async move {
                     let kind = keys.kind(Key { database, name: &names[at] }).await?;
-                    Ok(kind.map_or(ABSENT, kind_name).to_owned())
+                    Ok(kind.map_or(ABSENT, Kind::name).to_owned())
                 };
                 for_each_key(names.len(), kind).await
             }
@@ -113,7 +114,7 @@ impl Store<'_> {
     }
 
     /// Unlike [`read`](Self::read), this transfers no values from Redis.
-    pub(super) async fn shapes(
+    pub(crate) async fn shapes(
         self,
         database: u8,
         names: &[Vec<u8>],
@@ -135,7 +136,7 @@ impl Store<'_> {
         }
     }
 
-    pub(super) async fn read(
+    pub(crate) async fn read(
         self,
         database: u8,
         names: &[Vec<u8>],
@@ -144,7 +145,7 @@ impl Store<'_> {
             _ if names.is_empty() => Ok(Vec::new()),
             Self::Redis(redis) => {
                 let read =
-                    scripts::read(&redis.prefix, database, names, COMMAND_BYTES_MAX, ELEMENTS_MAX);
+                    scripts::read(&redis.prefix, database, names, READ_BYTES_MAX, ELEMENTS_MAX);
                 let keys: Vec<(String, i64, Vec<Vec<u8>>, i64)> =
                     redis.ask(0, read, BATCH_TIMEOUT).await?;
                 let mut contents = Vec::new();
@@ -162,7 +163,7 @@ impl Store<'_> {
 }
 
 /// Replaces keys of the cluster, and deletes those without items. Returns for each whether it fits.
-pub(super) async fn write_to_cluster(
+pub(crate) async fn write_to_cluster(
     keys: &Keyspace,
     database: u8,
     names: &[Vec<u8>],
@@ -218,7 +219,7 @@ async fn read_key(keys: &Keyspace, key: Key<'_>) -> keyspace::Result<Content> {
         Ttl::Expires { in_ms, .. } if !items.is_empty() => in_ms.try_into().unwrap_or(i64::MAX),
         Ttl::Absent | Ttl::Never | Ttl::Expires { .. } => return Ok(Content::absent()),
     };
-    Ok(Content { kind: kind_name(kind).to_owned(), ttl_ms, items, redis_clock_ms: 0 })
+    Ok(Content { kind: kind.name().to_owned(), ttl_ms, items, redis_clock_ms: 0 })
 }
 
 /// No client reads the key meanwhile, so the steps need not be atomic.
@@ -231,7 +232,7 @@ async fn write_key(keys: &Keyspace, key: Key<'_>, content: &Content) -> keyspace
     if content.kind == "string" {
         return keys.set(key, items[0], expiry, Condition::Always).await.map(drop);
     }
-    if content.kind != "hash" && keys.kind(key).await?.map(kind_name) == Some(&*content.kind) {
+    if content.kind != "hash" && keys.kind(key).await?.map(Kind::name) == Some(&*content.kind) {
         // A set can be too large to write within a cutover, so only its changes are written. It
         // must not expire meanwhile.
         keys.expire(key, expiry, Default::default()).await?;

@@ -2,28 +2,28 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::content::{ABSENT, Content, EXPIRY_TOLERANCE_MS, score};
+use crate::content::{ABSENT, Content, EXPIRY_TOLERANCE_MS, score};
 
 /// How far two readings of one expiry in Redis may differ, in milliseconds. Each reading is the sum
 /// of the replies of `TIME` and `PTTL`, because Redis before 7.0 cannot tell an expiry.
-pub(super) const READING_TOLERANCE_MS: u64 = 1_000;
+pub(crate) const READING_TOLERANCE_MS: u64 = 1_000;
 
 /// The expiry of a key that has none.
 const NEVER: i64 = -1;
 
 /// Redis stores stamps, so the digest must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
-    pub(super) digest: [u8; 8],
+pub(crate) struct Stamp {
+    pub(crate) digest: [u8; 8],
     /// Milliseconds since 1970 on the clock of the Redis, or -1.
-    pub(super) expiry_ms: i64,
+    pub(crate) expiry_ms: i64,
 }
 
 impl Stamp {
-    pub(super) const ABSENT: Self = Self { digest: [0; 8], expiry_ms: NEVER };
+    pub(crate) const ABSENT: Self = Self { digest: [0; 8], expiry_ms: NEVER };
 
     /// `clock_ms` is the time of the Redis from which the time to live counts.
-    pub(super) fn of(content: &Content, clock_ms: i64) -> Self {
+    pub(crate) fn of(content: &Content, clock_ms: i64) -> Self {
         if content.kind == ABSENT {
             return Self::ABSENT;
         }
@@ -45,22 +45,22 @@ impl Stamp {
         Self { digest, expiry_ms }
     }
 
-    pub(super) fn is_absent(self) -> bool {
+    pub(crate) fn is_absent(self) -> bool {
         self == Self::ABSENT
     }
 
     /// True if both stamps are readings of one state of a key in Redis.
-    pub(super) fn is_same(self, other: Self) -> bool {
+    pub(crate) fn is_same(self, other: Self) -> bool {
         self.is_within(other, READING_TOLERANCE_MS)
     }
 
     /// True if one key may be a copy of the other.
-    pub(super) fn resembles(self, other: Self) -> bool {
+    pub(crate) fn resembles(self, other: Self) -> bool {
         self.is_within(other, EXPIRY_TOLERANCE_MS)
     }
 
     /// True if a key with this stamp is absent at that time, unless a client has changed the key.
-    pub(super) fn has_ended(self, clock_ms: i64) -> bool {
+    pub(crate) fn has_ended(self, clock_ms: i64) -> bool {
         let latest_ms = clock_ms.saturating_add_unsigned(READING_TOLERANCE_MS);
         self.is_absent() || (0..=latest_ms).contains(&self.expiry_ms)
     }

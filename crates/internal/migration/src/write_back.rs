@@ -5,33 +5,33 @@ use std::collections::BTreeSet;
 use keyspace::Key;
 use resp::script_digest;
 
-use super::content::Content;
-use super::ledger::Ledger;
-use super::plan::Plan;
-use super::scope::Scope;
-use super::scripts;
-use super::stamp::Stamp;
-use super::store::BATCH_TIMEOUT;
-use super::summary::Shapes;
-use super::verdict::{Evidence, History, Verdict};
+use crate::content::Content;
+use crate::ledger::Ledger;
+use crate::plan::Plan;
+use crate::scope::Scope;
+use crate::scripts;
+use crate::stamp::Stamp;
+use crate::store::BATCH_TIMEOUT;
+use crate::summary::Shapes;
+use crate::verdict::{Evidence, History, Verdict};
 
 /// The only writer of the application's keys in the Redis, besides the clients of the nodes.
-pub(super) struct WriteBack<'a> {
+pub(crate) struct WriteBack<'a> {
     scope: &'a Scope<'a>,
     plan: &'a Plan,
     /// The keys that this move has written. Their stamps replace those of the plan.
-    pub(super) written: Ledger,
+    pub(crate) written: Ledger,
     /// Keys that the Redis keeps, although the nodes may have changed them.
-    pub(super) withheld: Shapes,
+    pub(crate) withheld: Shapes,
 }
 
 impl<'a> WriteBack<'a> {
-    pub(super) fn new(scope: &'a Scope<'a>, plan: &'a Plan) -> Self {
+    pub(crate) fn new(scope: &'a Scope<'a>, plan: &'a Plan) -> Self {
         Self { scope, plan, written: Ledger::default(), withheld: Shapes::new() }
     }
 
     /// Replaces keys, and deletes those without items. Returns what has become of each key.
-    pub(super) async fn write(
+    pub(crate) async fn write(
         &mut self,
         database: u8,
         names: &[Vec<u8>],
@@ -82,7 +82,7 @@ impl<'a> WriteBack<'a> {
     }
 
     /// True if the move has left the key of the Redis alone, so that a difference is no surprise.
-    pub(super) fn expects_difference(
+    pub(crate) fn expects_difference(
         &self,
         key: Key<'_>,
         in_nodes: &Content,

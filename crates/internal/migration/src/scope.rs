@@ -5,39 +5,38 @@ use std::sync::OnceLock;
 use replica::keyspace::Keyspace;
 use resp::{DATABASES, Pattern};
 
-use super::content::ABSENT;
-use super::control::{Move, Progress};
-use super::ledger::Deletable;
-use super::store::{BATCH_KEYS, Store};
-use super::summary::Group;
-use super::usage::Usage;
-use super::{Migration, Side, Upstream, scripts};
-use crate::server::{Patterns, Shared};
+use crate::content::ABSENT;
+use crate::control::{Move, Progress};
+use crate::ledger::Deletable;
+use crate::store::{BATCH_KEYS, Store};
+use crate::summary::Group;
+use crate::usage::Usage;
+use crate::{Migration, Side, Upstream, scripts};
 
 /// ElastiCache keeps the time in this key, to measure the lag of its replicas.
 const ELASTICACHE_KEY: &[u8] = b"ElastiCacheMasterReplicationTimestamp";
 
 /// What all steps of a move share. It does not change once the plan has begun.
-pub(super) struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     /// Only the move with this id can write while it has the lease.
-    pub(super) id: &'a str,
-    pub(super) request: &'a Move,
-    pub(super) migration: &'a Migration,
-    pub(super) keyspace: &'a Keyspace,
-    pub(super) progress: &'a Progress,
+    pub(crate) id: &'a str,
+    pub(crate) request: &'a Move,
+    pub(crate) migration: &'a Migration,
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) progress: &'a Progress,
     /// For keys and ledgers, whose transfer can take seconds.
-    pub(super) transfers: &'a Upstream,
-    pub(super) source: Store<'a>,
-    pub(super) target: Store<'a>,
+    pub(crate) transfers: &'a Upstream,
+    pub(crate) source: Store<'a>,
+    pub(crate) target: Store<'a>,
     patterns: Vec<Pattern>,
     /// Takes the place of patterns in a move in beside other clients.
     used_groups: OnceLock<Usage>,
     /// `resp.discard`
-    discarded: &'a Patterns,
+    discarded: Vec<Pattern>,
 }
 
 /// Walks the names of one side, in batches.
-pub(super) struct Pages<'a> {
+pub(crate) struct Pages<'a> {
     store: Store<'a>,
     /// The present one is the last.
     databases: Vec<u8>,
@@ -48,16 +47,16 @@ pub(super) struct Pages<'a> {
 }
 
 impl<'a> Scope<'a> {
-    pub(super) fn new(
-        shared: &'a Shared,
+    pub(crate) fn new(
         migration: &'a Migration,
         request: &'a Move,
         progress: &'a Progress,
         transfers: &'a Upstream,
         id: &'a str,
     ) -> Self {
+        let discard = &migration.replica.config().resp().discard;
         let redis = Store::Redis(transfers);
-        let cluster = Store::Cluster(&shared.keyspace);
+        let cluster = Store::Cluster(&migration.keyspace);
         let (source, target) = match request.to {
             Side::Cluster => (redis, cluster),
             Side::Redis => (cluster, redis),
@@ -66,18 +65,18 @@ impl<'a> Scope<'a> {
             id,
             request,
             migration,
-            keyspace: &shared.keyspace,
+            keyspace: &migration.keyspace,
             progress,
             transfers,
             source,
             target,
             patterns: request.patterns.iter().cloned().map(Pattern::new).collect(),
             used_groups: OnceLock::new(),
-            discarded: &shared.discarded,
+            discarded: discard.iter().cloned().map(Pattern::new).collect(),
         }
     }
 
-    pub(super) fn is_selected(&self, database: u8, name: &[u8]) -> bool {
+    pub(crate) fn is_selected(&self, database: u8, name: &[u8]) -> bool {
         if !self.selects_database(database) || is_housekeeping(name) {
             return false;
         }
@@ -88,35 +87,35 @@ impl<'a> Scope<'a> {
     }
 
     /// True if a pattern of `--match` names the key.
-    pub(super) fn is_named(&self, name: &[u8]) -> bool {
+    pub(crate) fn is_named(&self, name: &[u8]) -> bool {
         self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
     /// Selects only the prefixes that clients of the nodes use, unless the operator has named keys.
-    pub(super) fn select_used_groups(&self, usage: &Usage) {
+    pub(crate) fn select_used_groups(&self, usage: &Usage) {
         if self.patterns.is_empty() {
             self.used_groups.get_or_init(|| usage.clone());
         }
     }
 
-    pub(super) fn selects_used_groups(&self) -> bool {
+    pub(crate) fn selects_used_groups(&self) -> bool {
         self.used_groups.get().is_some()
     }
 
     /// True if the port would store nothing in this key.
-    pub(super) fn is_discarded(&self, name: &[u8], kind: &str) -> bool {
-        matches!(kind, "set" | "zset") && self.discarded.matches(name)
+    pub(crate) fn is_discarded(&self, name: &[u8], kind: &str) -> bool {
+        matches!(kind, "set" | "zset") && self.discarded.iter().any(|it| it.matches(name))
     }
 
     /// The names of the source in the selected databases.
-    pub(super) async fn source_pages(&self) -> Result<Pages<'a>, String> {
+    pub(crate) async fn source_pages(&self) -> Result<Pages<'a>, String> {
         let mut pages = Pages::of(self.source).await?;
         pages.databases.retain(|database| self.selects_database(*database));
         Ok(pages)
     }
 
     /// The names of the target that the move may change.
-    pub(super) async fn target_pages(&self) -> Result<Pages<'a>, String> {
+    pub(crate) async fn target_pages(&self) -> Result<Pages<'a>, String> {
         let mut pages = Pages::of(self.target).await?;
         if self.request.to == Side::Redis {
             pages.databases.retain(|database| self.selects_database(*database));
@@ -126,7 +125,7 @@ impl<'a> Scope<'a> {
 
     /// Keeps the names of the target that are selected and missing in the source. In the cluster it
     /// also keeps copies that an earlier move has left, and that this move would not update.
-    pub(super) async fn surplus(
+    pub(crate) async fn surplus(
         &self,
         database: u8,
         mut names: Vec<Vec<u8>>,
@@ -158,14 +157,14 @@ impl<'a> Scope<'a> {
 
 impl<'a> Pages<'a> {
     /// All databases that the port has.
-    pub(super) async fn of(store: Store<'a>) -> Result<Self, String> {
+    pub(crate) async fn of(store: Store<'a>) -> Result<Self, String> {
         let used = store.databases().await?;
         let databases = (0..DATABASES).rev().filter(|it| used.contains_key(&u64::from(*it)));
         Ok(Self { store, databases: databases.collect(), cursor: Some(0), waiting: Vec::new() })
     }
 
     /// A database and some of its names.
-    pub(super) async fn next(&mut self) -> Result<Option<(u8, Vec<Vec<u8>>)>, String> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(u8, Vec<Vec<u8>>)>, String> {
         while let Some(&database) = self.databases.last() {
             if let Some(cursor) = self.cursor
                 && self.waiting.len() < BATCH_KEYS
@@ -187,6 +186,6 @@ impl<'a> Pages<'a> {
 }
 
 /// True for the keys of a move and of the provider of the Redis. No move touches them.
-pub(super) fn is_housekeeping(name: &[u8]) -> bool {
+pub(crate) fn is_housekeeping(name: &[u8]) -> bool {
     name.starts_with(scripts::PREFIX.as_bytes()) || name == ELASTICACHE_KEY
 }

@@ -18,14 +18,14 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Side, clients, scripts, stream};
-use crate::listener::Stream;
+use crate::stream::Stream;
+use crate::{Side, clients, scripts, stream};
 
 /// The name of our connections in `CLIENT LIST`.
-pub(super) const CLIENT_NAME: &str = "replica-node";
+pub(crate) const CLIENT_NAME: &str = "replica-node";
 
 /// How long a client's command or a question waits for Redis. redis-py gives up after 5 s.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Below the shortest `timeout` with which a Redis closes idle connections.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,11 +33,11 @@ const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// The Redis of `resp.move_from` or `resp.move_to`. There is no `Debug`: it has the password.
 pub struct Upstream {
     /// The key of the configuration that names it.
-    pub(super) setting: &'static str,
+    pub(crate) setting: &'static str,
     /// The phase until a side reports a later one.
-    pub(super) first_phase: u64,
+    pub(crate) first_phase: u64,
     /// How the names of our own keys in this Redis begin.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
     info: ConnectionInfo,
     /// True once this process has logged in there.
     was_reached: Arc<AtomicBool>,
@@ -63,7 +63,7 @@ impl Upstream {
         Self::new(redis.setting, &redis.url, side).map(Some)
     }
 
-    pub(super) fn new(setting: &'static str, url: &str, side: Side) -> Result<Self, String> {
+    pub(crate) fn new(setting: &'static str, url: &str, side: Side) -> Result<Self, String> {
         let info = url.into_connection_info().map_err(|_| {
             format!(
                 "{setting} must be a URL such as \"redis://:PASSWORD@HOST:6379\", or \
@@ -87,7 +87,7 @@ impl Upstream {
     }
 
     /// The same Redis, for requests behind which no command of a client may wait.
-    pub(super) fn with_own_connections(&self) -> Self {
+    pub(crate) fn with_own_connections(&self) -> Self {
         Self {
             prefix: self.prefix.clone(),
             info: self.info.clone(),
@@ -128,22 +128,22 @@ impl Upstream {
     }
 
     /// True for `resp.move_from`.
-    pub(super) fn has_keys_at_first(&self) -> bool {
+    pub(crate) fn has_keys_at_first(&self) -> bool {
         Side::in_phase(self.first_phase) == Side::Redis
     }
 
     /// Nodes that have all restarted without logs do not know that the Redis was stopped for good.
-    pub(super) fn may_be_retired(&self) -> bool {
+    pub(crate) fn may_be_retired(&self) -> bool {
         self.has_keys_at_first() && !self.was_reached.load(Ordering::Relaxed)
     }
 
     /// Its name in messages.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("the Redis at {} ({})", self.info.addr(), self.setting)
     }
 
     /// Runs one command of our own.
-    pub(super) async fn ask<T: FromRedisValue>(
+    pub(crate) async fn ask<T: FromRedisValue>(
         &self,
         database: u8,
         command: Cmd,
@@ -155,13 +155,13 @@ impl Upstream {
         self.parse(reply.unwrap_or_default())
     }
 
-    pub(super) fn parse<T: FromRedisValue>(&self, reply: Value) -> Result<T, String> {
+    pub(crate) fn parse<T: FromRedisValue>(&self, reply: Value) -> Result<T, String> {
         let parsed = reply.extract_error().and_then(|it| Ok(redis::from_redis_value(it)?));
         parsed.map_err(|error| self.explain(&error))
     }
 
     /// Sends commands without others between them. Errors of single commands are replies.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         database: u8,
         protocol: Protocol,
@@ -191,7 +191,7 @@ impl Upstream {
     }
 
     /// Keeps idle connections open, and drops broken ones before a client's command meets them.
-    pub(super) async fn keep_connections(&self) -> Infallible {
+    pub(crate) async fn keep_connections(&self) -> Infallible {
         loop {
             sleep(PING_INTERVAL).await;
             self.ping_all().await;
@@ -212,7 +212,7 @@ impl Upstream {
     }
 
     /// A connection that receives all messages.
-    pub(super) async fn subscribe(&self) -> Result<PubSub, String> {
+    pub(crate) async fn subscribe(&self) -> Result<PubSub, String> {
         let subscribe = async {
             let connection =
                 PubSub::new(&self.settings(0, Protocol::Resp2), self.open().await?).await;
@@ -224,7 +224,7 @@ impl Upstream {
     }
 
     /// A connection that receives one line for each command that Redis runs.
-    pub(super) async fn monitor(&self) -> Result<BufReader<Box<dyn Stream>>, String> {
+    pub(crate) async fn monitor(&self) -> Result<BufReader<Box<dyn Stream>>, String> {
         if matches!(self.info.addr(), ConnectionAddr::Unix(_)) {
             return Err("MONITOR does not tell the clients of a Unix socket apart".to_owned());
         }
@@ -411,7 +411,7 @@ impl Upstream {
 }
 
 /// True if the server has not run a command because it is no primary, as after a fail-over.
-pub(super) fn is_from_replica(reply: &Value) -> bool {
+pub(crate) fn is_from_replica(reply: &Value) -> bool {
     let Value::ServerError(error) = reply else { return false };
     // Redis before 7.0 wraps the errors of scripts.
     matches!(error.code(), "READONLY" | "MASTERDOWN")
