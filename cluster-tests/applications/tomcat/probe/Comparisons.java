@@ -6,10 +6,15 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BiConsumer;
 import java.util.logging.Logger;
+import org.apache.catalina.Context;
 import org.apache.catalina.Host;
+import org.apache.catalina.LifecycleException;
+import org.apache.catalina.Manager;
 import org.apache.catalina.Valve;
 import org.apache.catalina.authenticator.SingleSignOn;
+import org.apache.catalina.startup.Tomcat;
 import org.apache.catalina.valves.rewrite.RewriteValve;
 
 /**
@@ -98,6 +103,10 @@ final class Comparisons {
         Probe.check("a failover keeps parallel requests and other applications", this::parallelFailover);
         Probe.check("the login form that loses a race leaves the cookie alone", this::lostForm);
         Probe.check("applicationName keeps applications with one path apart", this::applicationNames);
+        Probe.check("an embedded Tomcat does not start without applicationName", () -> {
+            startWithoutName("ReplicaManager", (context, it) -> context.setManager((Manager) it));
+            startWithoutName("SwitchValve", (context, it) -> context.getPipeline().addValve((Valve) it));
+        });
         Probe.check("listeners can be told once", this::listenersOnce);
         Probe.check("the log names each value that stays", this::warnings);
     }
@@ -324,6 +333,27 @@ final class Comparisons {
             Browser browser = site.browser().signIn(A, A);
             Probe.expect(other.equals("shop") ? "ada" : "form", browser.get(B, "account"));
         }
+    }
+
+    private void startWithoutName(String element, BiConsumer<Context, Object> add) throws Exception {
+        Tomcat tomcat = new Tomcat();
+        tomcat.setBaseDir(ours.folder.toString());
+        tomcat.setConnector(Pair.connector("HTTP/1.1"));
+        Object unnamed = Pair.create(ours.jars.get(A), element, ours.nodes.get(A));
+        unnamed.getClass().getMethod("setApplicationName", String.class).invoke(unnamed, (Object) null);
+        add.accept(tomcat.addContext("", null), unnamed);
+        Throwable failure = new AssertionError("Tomcat has started with " + element);
+        try {
+            tomcat.start();
+        } catch (LifecycleException e) {
+            failure = e;
+        } finally {
+            tomcat.stop();
+        }
+        while (failure.getCause() != null) {
+            failure = failure.getCause();
+        }
+        Probe.require(failure.getMessage().contains("setApplicationName(\"\")"), failure.toString());
     }
 
     private static Object worker(Pair pair) throws Exception {

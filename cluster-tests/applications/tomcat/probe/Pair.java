@@ -1,6 +1,11 @@
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
+import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStreamReader;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.URL;
 import java.net.URLClassLoader;
 import java.nio.file.Files;
@@ -116,6 +121,7 @@ final class Pair {
         try {
             Object element = jar.loadClass("replica.tomcat." + name).getConstructor().newInstance();
             IntrospectionUtils.setProperty(element, "node", node);
+            IntrospectionUtils.setProperty(element, "applicationName", "");
             return element;
         } catch (ReflectiveOperationException e) {
             throw new IllegalStateException(e);
@@ -189,6 +195,19 @@ final class Pair {
             return visit.make(new Site(site.path, List.of(context), new int[] {port, port}));
         } finally {
             tomcats.get(side).getServer().removeService(service);
+        }
+    }
+
+    /** Returns the first line of the reply. */
+    String sendToNode(List<String> words) throws IOException {
+        StringBuilder command = new StringBuilder("*" + words.size() + "\r\n");
+        for (String word : words) {
+            command.append("$" + word.length() + "\r\n" + word + "\r\n");
+        }
+        String[] address = nodes.get(A).split(":");
+        try (Socket node = new Socket(address[0], Integer.parseInt(address[1]))) {
+            node.getOutputStream().write(command.toString().getBytes(ISO_8859_1));
+            return new BufferedReader(new InputStreamReader(node.getInputStream(), ISO_8859_1)).readLine();
         }
     }
 

@@ -62,6 +62,7 @@ public final class Probe {
         new NextClicks(delta, ours).run();
         new ManagerApplication(delta, ours).run();
         new Switches(delta, ours).run();
+        new Passwords(delta, ours).run();
         if (arguments.length > 4) {
             new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[4]), jar)).run();
             new RecordedSession(ours, folder.resolve("recorded-session.txt")).run();

@@ -1,9 +1,6 @@
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
-import java.io.BufferedReader;
 import java.io.IOException;
-import java.io.InputStreamReader;
-import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -57,23 +54,10 @@ final class RecordedSession {
             write.add(field[0]);
             write.add(new String(Base64.getDecoder().decode(field[1]), ISO_8859_1));
         }
-        Probe.expect(":" + (write.size() / 2 - 1), send(write));
-        Probe.expect(":1", send(List.of("PEXPIRE", key, TTL_MS)));
+        Probe.expect(":" + (write.size() / 2 - 1), pair.sendToNode(write));
+        Probe.expect(":1", pair.sendToNode(List.of("PEXPIRE", key, TTL_MS)));
         Browser browser = site.browser();
         browser.cookies.put("JSESSIONID", ID);
         return browser;
-    }
-
-    /** Returns the first line of the reply. */
-    private String send(List<String> words) throws IOException {
-        StringBuilder command = new StringBuilder("*" + words.size() + "\r\n");
-        for (String word : words) {
-            command.append("$" + word.length() + "\r\n" + word + "\r\n");
-        }
-        String[] address = pair.nodes.get(Pair.A).split(":");
-        try (Socket node = new Socket(address[0], Integer.parseInt(address[1]))) {
-            node.getOutputStream().write(command.toString().getBytes(ISO_8859_1));
-            return new BufferedReader(new InputStreamReader(node.getInputStream(), ISO_8859_1)).readLine();
-        }
     }
 }

@@ -6,6 +6,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 
 /** Stands between a manager and its node, counts, and fails on request. */
 final class Relay {
@@ -21,6 +22,9 @@ final class Relay {
 
     /** With GATE_AT_WRITES, only the writes that contain this text wait. */
     volatile String gatedText = "";
+
+    /** Gets all bytes of both directions. */
+    volatile Consumer<String> listener = text -> {};
 
     private final ServerSocket server;
 
@@ -54,6 +58,7 @@ final class Relay {
             to.setTcpNoDelay(true);
             for (int count; (count = from.getInputStream().read(buffer)) > 0; ) {
                 String text = new String(buffer, 0, count, StandardCharsets.ISO_8859_1);
+                listener.accept(text);
                 (isToNode ? bytesToNode : bytesFromNode).addAndGet(count);
                 if (!isToNode) {
                     isAnswered.set(true);

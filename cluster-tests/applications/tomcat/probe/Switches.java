@@ -171,7 +171,7 @@ final class Switches {
     }
 
     /** Each application gets the sessions back from the other Tomcat, as after a restart. */
-    private Site restartWithValve(Site site, Relay relay) throws Exception {
+    Site restartWithValve(Site site, Relay relay) throws Exception {
         Context[] contexts = new Context[2];
         for (int side = A; side <= B; side++) {
             delta.tomcats.get(side).getHost().removeChild(site.contexts.get(side));

@@ -99,6 +99,7 @@ public final class SessionService extends HttpServlet {
         Class<?> type = Class.forName("replica.tomcat.ReplicaManager");
         Object manager = type.getConstructor().newInstance();
         IntrospectionUtils.setProperty(manager, "node", node);
+        IntrospectionUtils.setProperty(manager, "applicationName", "");
         return (Manager) manager;
     }
 

@@ -103,6 +103,9 @@ fn compile(folder: &Path, class_path: &str, package: &str) -> Result<()> {
     javac.args(["--release", "11", "-cp", class_path, "-d"]).arg(folder);
     for file in fs::read_dir(source("probe"))? {
         let file = file?;
+        if package != "javax" && file.file_name() == "Tomcat9Principal.java" {
+            continue;
+        }
         let text = fs::read_to_string(file.path())?;
         let copy = folder.join(file.file_name());
         fs::write(&copy, text.replace("import jakarta.", &format!("import {package}.")))?;

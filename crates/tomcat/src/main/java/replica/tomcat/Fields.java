@@ -49,7 +49,10 @@ final class Fields {
             Set.of(Constants.FORM_REQUEST_NOTE, Constants.SESSION_ID_NOTE);
 
     /** Begins the name of the attribute that closes this Tomcat's WebSockets after a logout. */
-    static final String WEBSOCKET_ATTRIBUTE = "org.apache.tomcat.websocket.";
+    private static final String WEBSOCKET_ATTRIBUTE = "org.apache.tomcat.websocket.";
+
+    /** Spring Security keeps a failed login here, with the password that the user has typed. */
+    private static final String FAILED_LOGIN_ATTRIBUTE = "SPRING_SECURITY_LAST_EXCEPTION";
 
     private Fields() {}
 
@@ -57,6 +60,11 @@ final class Fields {
     static boolean isContent(String field) {
         return field.startsWith(ATTRIBUTE) || field.startsWith(NOTE) || field.equals(PRINCIPAL)
                 || field.equals(AUTH_TYPE);
+    }
+
+    /** True for the name of an attribute that never leaves its Tomcat. */
+    static boolean isLocalAttribute(String name) {
+        return name.startsWith(WEBSOCKET_ATTRIBUTE) || name.equals(FAILED_LOGIN_ATTRIBUTE);
     }
 
     /** The name of an attribute or a note. */

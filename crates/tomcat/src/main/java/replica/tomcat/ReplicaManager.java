@@ -76,7 +76,10 @@ public final class ReplicaManager extends ManagerBase implements DistributedMana
         return applicationName;
     }
 
-    /** Keeps the sessions apart from those of other applications with the same host and path. */
+    /**
+     * Keeps the sessions apart from those of other applications with the same host and path. An
+     * embedded Tomcat needs this call. An empty name selects the sessions without a name.
+     */
     public void setApplicationName(String applicationName) {
         this.applicationName = applicationName;
     }

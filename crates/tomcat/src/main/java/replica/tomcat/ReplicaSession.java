@@ -231,7 +231,7 @@ final class ReplicaSession extends StandardSession {
 
     @Override
     protected boolean exclude(String name, Object value) {
-        return name.startsWith(Fields.WEBSOCKET_ATTRIBUTE) || super.exclude(name, value);
+        return Fields.isLocalAttribute(name) || super.exclude(name, value);
     }
 
     private void unbindLocalAttributes() {

@@ -3,6 +3,8 @@ package replica.tomcat;
 import jakarta.servlet.RequestDispatcher;
 import jakarta.servlet.ServletException;
 import java.io.IOException;
+import org.apache.catalina.Context;
+import org.apache.catalina.LifecycleException;
 import org.apache.catalina.connector.Request;
 import org.apache.catalina.connector.Response;
 import org.apache.catalina.valves.ValveBase;
@@ -49,6 +51,16 @@ final class ReplicaValve extends ValveBase {
         }
         request.removeAttribute(RequestDispatcher.ERROR_EXCEPTION);
         scope.sendUnavailable();
+    }
+
+    /** Tomcat only logs the failure of a manager, but fails to start with that of a valve. */
+    @Override
+    protected void startInternal() throws LifecycleException {
+        Context context = (Context) getContainer();
+        if (context.getManager() instanceof ReplicaManager) {
+            SessionStore.requireName(context, ((ReplicaManager) context.getManager()).getApplicationName());
+        }
+        super.startInternal();
     }
 
     /** The exception may come from another thread, which is not in the scope. */

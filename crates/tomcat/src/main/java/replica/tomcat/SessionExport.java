@@ -119,7 +119,7 @@ final class SessionExport {
             HttpSession attributes = session.getSession();
             for (String name : Collections.list(attributes.getAttributeNames())) {
                 Object value = attributes.getAttribute(name);
-                if (!name.startsWith(Fields.WEBSOCKET_ATTRIBUTE)
+                if (!Fields.isLocalAttribute(name)
                         && session.getManager().willAttributeDistribute(name, value)) {
                     values.put(Fields.ATTRIBUTE + name, value);
                 }

@@ -11,7 +11,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Consumer;
+import org.apache.catalina.Container;
 import org.apache.catalina.Context;
+import org.apache.catalina.LifecycleException;
 
 /**
  * The keys of one web application on the node. Later releases must read this layout.
@@ -62,13 +64,24 @@ final class SessionStore {
     private final NodeClient node;
     private final String application;
 
-    SessionStore(NodeClient node, Context context, String name) {
+    SessionStore(NodeClient node, Context context, String name) throws LifecycleException {
+        requireName(context, name);
         this.node = node;
         this.service = new ServiceName(context);
         String host = context.getParent().getName();
         String prefix = name == null || name.isEmpty() ? host : name + "@" + host;
         // Otherwise a client's id could name a session of an application with a longer name.
         this.application = (prefix + context.getName()).replace(":", "%3A");
+    }
+
+    /** Embedded applications mostly have the same host and path, so those cannot keep them apart. */
+    static void requireName(Context context, String name) throws LifecycleException {
+        if (name == null && Container.getService(context).getServer().getCatalina() == null) {
+            throw new LifecycleException("An embedded Tomcat needs an applicationName, or it would "
+                    + "accept the logins of other applications on the same nodes. Call "
+                    + "setApplicationName with a name that only this application has. To keep the "
+                    + "sessions that it has stored without a name, call setApplicationName(\"\").");
+        }
     }
 
     /** Returns null if there is no such session, or if the session belongs to another Service. */
