@@ -227,6 +227,23 @@ pub(super) fn logouts(cluster: &Cluster) -> Result<()> {
             ensure!(expected.contains(&round_trips), result);
         }
     }
+    // The default of `resp.final` matches these sessions of Flask, and its marker costs nothing.
+    for node in 0..NODES {
+        let answers = cluster.call(node, async move |app| {
+            let name = format!("session:{node:042}A");
+            let mut requests = Vec::new();
+            for (second, command) in (0..).zip(["SET @ ada", "DEL @", "SET @ ada", "EXISTS @"]) {
+                let commands = command.replace('@', &name);
+                requests.push(Request { at: Instant::now() + second * SECOND, commands });
+            }
+            app.port().send(requests).await
+        })??;
+        let round_trips = answers[1].time.div_duration_f64(round_trip);
+        let result = format!("a final DEL takes {round_trips:.2} round trips");
+        tracing::info!("{result}");
+        ensure!(answers[3].reply == Reply::Integer(0), "the logout is undone");
+        ensure!(round_trips < 3.3, result);
+    }
     Ok(())
 }
 

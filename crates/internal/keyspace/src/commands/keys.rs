@@ -1,6 +1,6 @@
 //! Commands for keys of any kind: scanning, expiry, deletion and renaming.
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use session::{Slot, VersionVector};
 
 use crate::Keyspace;
@@ -211,10 +211,12 @@ impl<H: Host> Keyspace<H> {
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
         self.expect_expiry(key, NEVER);
-        // The marker comes first: a write that finds the records gone must find the marker.
-        let marker = self.block_writes(key, entry).await?;
-        self.end_all(&entry.live, DELETED).await?;
-        if marker == Marker::NoRoom {
+        // The marker leaves first, and shares the round trip of the ends. It also hides the record
+        // of a write that slips in between.
+        let (marker, ended) =
+            join(self.block_writes(key, entry), self.end_all(&entry.live, DELETED)).await;
+        ended?;
+        if marker? == Marker::NoRoom {
             self.block_writes(key, entry).await?;
         }
         if self.host().may_restore_sessions() {

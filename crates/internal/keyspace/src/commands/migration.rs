@@ -10,6 +10,7 @@ use crate::Keyspace;
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::sessions::DISCARDED;
+use crate::layout::record::{Role, identity};
 use crate::limits::{DATABASES, FIELDS_MAX, NAME_BYTES_MAX, SET_BYTES_MAX};
 use crate::records::reading::Needs;
 use crate::types::{Key, Kind};
@@ -40,12 +41,14 @@ impl<H: Host> Keyspace<H> {
         used
     }
 
-    /// True if this node has a record of a client's key. It asks no other node.
+    /// True if this node has data of a client's key. It asks no other node.
     pub async fn holds_keys(&self) -> bool {
         for slot in 0..Slot::COUNT {
             let is_held = self.read_local_slot(slot, CopyUse::Hint, |local| {
-                let mut records = local.iter().filter_map(|(_, it)| Key::of(it));
-                records.any(|key| key.database < DATABASES)
+                local.iter().any(|(_, data)| {
+                    matches!(identity(data), Some((Role::Data(_), _)))
+                        && Key::of(data).is_some_and(|key| key.database < DATABASES)
+                })
             });
             if is_held == Some(true) {
                 return true;
