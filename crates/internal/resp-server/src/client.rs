@@ -343,8 +343,13 @@ impl Client {
                 self.name = Some(name);
                 Reply::OK
             }
-            // Nothing lists the clients, and the events are always on.
-            ConnectionCommand::SetClientInfo | ConnectionCommand::SetKeyspaceEvents => Reply::OK,
+            // Nothing lists the clients.
+            ConnectionCommand::SetClientInfo => Reply::OK,
+            // The events that the port has are always on. Spring would not start after an error.
+            ConnectionCommand::SetKeyspaceEvents(classes) => {
+                self.shared.metrics.report_lacking_events(&classes);
+                Reply::OK
+            }
             // The port answers like a Redis that is set to record no slow commands.
             ConnectionCommand::Commands | ConnectionCommand::SlowCommands => {
                 Reply::Array(Vec::new())

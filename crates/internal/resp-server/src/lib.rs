@@ -12,6 +12,7 @@
 //! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
 //! routing        lets the crate `migration` pass commands to a Redis instead
+//! final_names    the session keys that stay deleted by default
 //! operators      operator commands for a node that runs alone
 //! scripts        runs Lua scripts
 //! subscriptions  channels and patterns
@@ -29,6 +30,7 @@ mod budget;
 mod client;
 mod connection;
 mod execute;
+mod final_names;
 mod info;
 mod limits;
 mod listener;

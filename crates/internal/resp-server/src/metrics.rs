@@ -1,6 +1,6 @@
 //! Counters of the port, and their text for Prometheus.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Once;
@@ -12,6 +12,9 @@ use replica::Replica;
 use resp::{ProtocolError, Reply};
 
 use crate::refusals::{self, Refusal};
+
+/// The classes of `notify-keyspace-events` but `E` and `x`. Of `g` and `A`, the port has a part.
+const LACKING_EVENT_CLASSES: &str = "AKg$lshzetmdn";
 
 /// Why the port has closed a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,6 +60,7 @@ pub(crate) struct Metrics {
     refused: AtomicU64,
     unknown_commands: Mutex<BTreeMap<&'static str, u64>>,
     disconnects: Mutex<BTreeMap<Disconnect, u64>>,
+    reported_event_classes: Mutex<BTreeSet<char>>,
 }
 
 impl Metrics {
@@ -71,6 +75,7 @@ impl Metrics {
             refused: AtomicU64::default(),
             unknown_commands: Mutex::default(),
             disconnects: Mutex::default(),
+            reported_event_classes: Mutex::default(),
         }
     }
 
@@ -122,6 +127,24 @@ impl Metrics {
     pub(crate) fn report_accept_error(&self, error: &io::Error) {
         static REPORTED: Once = Once::new();
         REPORTED.call_once(|| tracing::warn!("cannot accept a Redis client, retrying: {error}"));
+    }
+
+    /// Logs each class once that a client has asked for in vain.
+    pub(crate) fn report_lacking_events(&self, classes: &[u8]) {
+        let mut lacking = String::new();
+        for class in LACKING_EVENT_CLASSES.chars() {
+            if classes.contains(&(class as u8)) && self.reported_event_classes.lock().insert(class)
+            {
+                lacking.push(class);
+            }
+        }
+        if !lacking.is_empty() {
+            tracing::warn!(
+                "a client has asked for keyspace notifications of the classes {lacking}, but the \
+                 Redis port sends only the key events del and expired; if the application needs \
+                 others, give that part a Redis of its own"
+            );
+        }
     }
 
     pub(crate) fn exposition(&self, buffers_bytes: usize, counts: KeyspaceCounts) -> String {

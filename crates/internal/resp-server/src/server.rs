@@ -24,7 +24,7 @@ use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
 use crate::scripts::Scripts;
 use crate::subscriptions::Subscribers;
-use crate::{connection, system};
+use crate::{connection, final_names, system};
 
 /// Open files that connections leave to the node: its log, its sockets, HTTP clients.
 const RESERVED_FILES: u64 = 128;
@@ -91,7 +91,8 @@ impl Server {
         upstream: Option<Upstream>,
     ) -> Result<Self, KeyspaceStartError> {
         let section = replica.config().resp();
-        let final_names = Patterns::new(&section.final_names);
+        let final_names = section.final_names.clone().unwrap_or_else(final_names::of_frameworks);
+        let final_names = Patterns::new(&final_names);
         let keyspace = Keyspace::start(replica, move |name| final_names.matches(name))?;
         let migration =
             upstream.map(|upstream| Arc::new(Migration::new(replica, &keyspace, upstream)));

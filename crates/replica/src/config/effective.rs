@@ -136,7 +136,10 @@ impl Config {
 
             "resp.listen" => text(resp.listen.as_ref()?),
             "resp.password_file" => path(resp.password_file.as_ref()?),
-            "resp.final" => list(&resp.final_names),
+            "resp.final" => match &resp.final_names {
+                Some(patterns) => list(patterns),
+                None => "(the sessions of Flask-Session, Rails, Spring Session and scs)".to_owned(),
+            },
             "resp.discard" => list(&resp.discard),
             "resp.wait_max" => duration(resp.wait_max),
             "resp.connections_max" => resp.connections_max.to_string(),

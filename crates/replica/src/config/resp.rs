@@ -22,7 +22,7 @@ const UNIX: &str = "unix:";
 
 /// The sets by minute of Spring Session. They would grow with the number of sessions, and Spring
 /// reads them only to make Redis notice expiry.
-const DISCARD_DEFAULT: &str = "*:expirations:[0-9]*";
+const DISCARD_DEFAULT: &str = "spring:session:expirations:[0-9]*";
 
 /// redis-py, redis-rb and StackExchange.Redis give up after 5 s.
 const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(4);
@@ -49,8 +49,8 @@ pub struct RespSection {
     pub password_file: Option<PathBuf>,
     /// `resp.move_from` or `resp.move_to`
     pub redis: Option<RespRedis>,
-    /// `resp.final`: patterns of names that stay deleted.
-    pub final_names: Vec<String>,
+    /// `resp.final`: patterns of names that stay deleted. `None`: the port's default.
+    pub final_names: Option<Vec<String>>,
     /// Patterns of sets and sorted sets that store nothing.
     pub discard: Vec<String>,
     /// How long a command waits until the node can tell the state of its key.
@@ -126,7 +126,7 @@ pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {
         listen,
         password_file: checker.optional_path(PASSWORD_FILE),
         redis: resp_redis::read(checker),
-        final_names: checker.texts("resp.final").unwrap_or_default(),
+        final_names: checker.texts("resp.final"),
         discard: checker.texts("resp.discard").unwrap_or_else(|| vec![DISCARD_DEFAULT.to_owned()]),
         wait_max: checker.duration("resp.wait_max", WAIT_MAX_DEFAULT, 100 * MILLISECOND..=MINUTE),
         connections_max: checker.count("resp.connections_max", 1..=100_000).unwrap_or(10_000),

@@ -79,7 +79,8 @@ impl Config {
             settings.push(("persistence.max_age", duration(persistence.max_age)));
         }
         if resp.listen.is_some() {
-            settings.push(("resp.final", format!("{:?}", resp.final_names)));
+            let final_names = resp.final_names.as_ref().map(|patterns| format!("{patterns:?}"));
+            settings.push(("resp.final", optional(final_names)));
             settings.push(("resp.discard", format!("{:?}", resp.discard)));
             settings.push(("resp.key_bytes_max", resp.key_bytes_max.to_string()));
             settings.push(("resp.maxmemory_policy", resp.maxmemory_policy.to_string()));

@@ -97,11 +97,11 @@ fn config(arguments: &mut Arguments) -> Parsed {
     Ok(Command::Connection(match subcommand.as_bytes() {
         b"get" => ConnectionCommand::ConfigGet(arguments.names()?),
         b"set" => {
-            let [setting, _value] = arguments.exactly()?;
+            let [setting, classes] = arguments.exactly()?;
             if !setting.eq_ignore_ascii_case(b"notify-keyspace-events") {
                 return Err(CommandError::Unsupported("settings that CONFIG SET can change"));
             }
-            ConnectionCommand::SetKeyspaceEvents
+            ConnectionCommand::SetKeyspaceEvents(classes)
         }
         _ => return Err(CommandError::UnknownSubcommand("config", subcommand.printable())),
     }))

@@ -187,8 +187,8 @@ pub enum ConnectionCommand {
     Info(Vec<Bytes>),
     /// `CONFIG GET`, with patterns.
     ConfigGet(Vec<Bytes>),
-    /// `CONFIG SET notify-keyspace-events`
-    SetKeyspaceEvents,
+    /// `CONFIG SET notify-keyspace-events`, with the letters of the classes.
+    SetKeyspaceEvents(Bytes),
     /// `MULTI`
     Multi,
     /// `EXEC`

@@ -39,6 +39,24 @@ fn clients_get_what_their_handshakes_need() {
 }
 
 #[test]
+fn each_class_of_events_that_never_comes_is_logged_once() {
+    let node = Node::alone(&[]);
+    let mut client = node.client();
+    for classes in ["", "Ex", "KEx$", "K$E", "Egxhh?", "AKE"] {
+        let reply = client.call(["CONFIG", "SET", "notify-keyspace-events", classes]).unwrap();
+        assert_eq!(reply, Reply::ok());
+    }
+    node.process.wait_for_error("the classes A,").unwrap();
+    let mut logged = Vec::new();
+    for line in node.process.error_lines() {
+        if let Some((_, rest)) = line.split_once("notifications of the classes ") {
+            logged.push(rest.split(',').next().unwrap().to_owned());
+        }
+    }
+    assert_eq!(logged, ["K$", "gh", "A"]);
+}
+
+#[test]
 fn an_unknown_command_is_named_and_counted() {
     let node = Node::alone(&[]);
     let mut client = node.client();

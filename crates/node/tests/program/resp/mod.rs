@@ -5,6 +5,7 @@ mod alone;
 mod atomic;
 mod bulk;
 mod commands;
+mod defaults;
 mod differential;
 #[cfg(target_os = "linux")]
 mod fairness;

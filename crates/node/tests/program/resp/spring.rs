@@ -2,6 +2,7 @@
 //! Most values are text here; Spring serializes them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use test_support::resp::{Reply, RespClient};
@@ -13,6 +14,7 @@ const CART: &str = "sessionAttr:cart";
 const IDLE: &str = "maxInactiveInterval";
 const INDEX: &str = "spring:session:index:org.springframework.session.\
                      FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME:";
+const SESSIONS: &str = "spring:session:sessions:";
 const SHADOW: &str = "spring:session:sessions:expires:";
 
 type Fields = BTreeMap<String, String>;
@@ -21,8 +23,11 @@ fn now_ms() -> u128 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis()
 }
 
+/// The id becomes a UUID, so that the default of `resp.final` matches the key.
 fn key(id: &str) -> String {
-    format!("spring:session:sessions:{id}")
+    let mut hasher = DefaultHasher::new();
+    id.hash(&mut hasher);
+    format!("{SESSIONS}00000000-0000-4000-8000-{:012x}", hasher.finish() >> 16)
 }
 
 /// The connection of one instance, and the steps that both repositories have.
@@ -191,6 +196,10 @@ pub fn replay_plain(nodes: &[Node]) {
     c.save("ada", &[(CART, "")]);
     assert_eq!(a.load("ada")[CART], "");
     assert_eq!(c.run(&format!("DEL {}", key("ada"))), Reply::Integer(1));
+    // Slow requests have found their sessions valid just before the login and the logout.
+    b.write("guest", &[]);
+    b.write("ada", &[]);
+    assert!(!a.is_valid("guest"));
     assert!(!a.is_valid("ada") && b.load("ada").is_empty());
 }
 
@@ -228,7 +237,8 @@ pub fn replay_indexed(nodes: &[Node], listeners: &mut [RespClient]) {
 /// The sorted set of the expiration store, and the index of the repository for WebFlux.
 pub fn replay_sorted_expirations(nodes: &[Node]) {
     let [mut a, mut b, mut c] = [0, 1, 2].map(|index| Instance::connect(&nodes[index]));
-    let (expirations, index) = (key("expirations"), key("index:PRINCIPAL_NAME_INDEX_NAME:eve"));
+    let expirations = format!("{SESSIONS}expirations");
+    let index = format!("{SESSIONS}index:PRINCIPAL_NAME_INDEX_NAME:eve");
     let save = |instance: &mut Instance, id: &str, expiry: &str| {
         instance.write(id, &[(USER, "eve")]);
         if instance.run(&format!("SMEMBERS {}:idx", key(id))) == Reply::Set(Vec::new()) {

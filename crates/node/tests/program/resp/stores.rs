@@ -132,7 +132,12 @@ fn replay_all(mode: &str, variables: &[(&str, &str)]) {
 
 #[test]
 fn replayed_stores_work_with_copies_everywhere() {
-    // The recipe of the manual.
+    replay_all(MODES[0], &[]);
+}
+
+/// Unlike the default, this pattern also matches the keys beside each session.
+#[test]
+fn replayed_stores_work_with_a_pattern_for_all_keys_of_spring() {
     replay_all(MODES[0], &[("REPLICA__RESP__FINAL", "spring:session:sessions:*")]);
 }
 

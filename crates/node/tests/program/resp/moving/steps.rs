@@ -12,6 +12,7 @@ use super::{
     FORWARDING, MOVE_FROM, MOVE_TO, RECORDS, assert_has, beside, expect_at, fail, fill, health,
     health_text, succeed,
 };
+use crate::resp::defaults::TOKEN;
 use crate::resp::support::{MODES, Node, cluster_commands, expect};
 
 #[track_caller]
@@ -112,6 +113,26 @@ fn a_repeated_move_drops_what_has_ended_since_the_first() {
     assert_has(&succeed(&node, "move-in --accept-loss"), &["1 string \"large:*\""]);
     expect(&mut client, &[("SET sess:3 eve", "OK"), ("KEYS sess:[13]", "[]")]);
     expect(&mut client, &[("HGETALL sess:2", "[user bob]"), ("GET sess:4", "kim")]);
+}
+
+#[test]
+#[ignore = "needs redis-server; `cargo x ci test` runs it"]
+fn by_default_a_session_moves_there_and_back_and_its_logout_is_final() {
+    let redis = Redis::start(&[]).unwrap();
+    let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
+    let staying = format!("session:{TOKEN}");
+    let leaving = format!("scs:session:{TOKEN}");
+    let save_leaving = (&*format!("SET {leaving} bob"), "OK");
+    let mut client = node.client();
+    expect(&mut client, &[save_leaving, (&format!("DEL {leaving}"), "1")]);
+    for step in ["move-in", "move-back", "move-in"] {
+        expect(&mut client, &[(&format!("SET {staying} {step}"), "OK"), save_leaving]);
+        succeed(&node, step);
+        expect(
+            &mut client,
+            &[(&format!("GET {staying}"), step), (&format!("GET {leaving}"), "nil")],
+        );
+    }
 }
 
 #[test]
