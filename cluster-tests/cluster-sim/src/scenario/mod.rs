@@ -208,6 +208,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "logs-too-old", run: restores::logs_are_too_old },
     Scenario { name: "long-stop", run: restores::long_stop },
     Scenario { name: "old-log-returns", run: restores::old_log_returns },
+    Scenario { name: "old-log-keys", run: restores::old_log_has_deleted_key },
     Scenario { name: "restore-requests", run: restores::requests_during_restore },
     Scenario { name: "restore-crash", run: restores::crash_during_restore },
     Scenario { name: "stop-during-cut", run: outages::stop_during_cut },

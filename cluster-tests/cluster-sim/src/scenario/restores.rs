@@ -4,7 +4,9 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use replica::keyspace::{Condition, ExpireIf, Expiry, Key};
 
+use super::keys;
 use crate::choices::{SECOND, in_turn, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
@@ -128,6 +130,13 @@ pub(super) fn long_stop(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
+/// Suspends the first two machines, so that the time passes without their heartbeats.
+fn let_time_pass(cluster: &Cluster, time: Duration) -> Result<()> {
+    let machines = [cluster.process(0)?.machine, cluster.process(1)?.machine];
+    scope(|scope| machines.map(|machine| _ = scope.spawn(move || machine.suspend(time))));
+    cluster.await_health(HEALS_WITHIN)
+}
+
 /// Users sign out before and after the weeks for which one node is away.
 // Tests rules set-aside-at-start (J4), keep-tombstones (T3).
 pub(super) fn old_log_returns(cluster: &Cluster) -> Result<()> {
@@ -137,9 +146,7 @@ pub(super) fn old_log_returns(cluster: &Cluster) -> Result<()> {
     cluster.await_health(HEALS_WITHIN)?;
     users.end_all_confirmed(cluster, 0, 10)?;
     if in_turn(cluster, &[true, false]) {
-        // A suspension makes the weeks pass without their heartbeats.
-        let machines = [cluster.process(0)?.machine, cluster.process(1)?.machine];
-        scope(|scope| machines.map(|machine| _ = scope.spawn(|| machine.suspend(THREE_WEEKS))));
+        let_time_pass(cluster, THREE_WEEKS)?;
     } else {
         cluster.end(&[0, 1], End::Sigterm)?;
         sleep(THREE_WEEKS);
@@ -158,8 +165,40 @@ pub(super) fn old_log_returns(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
+/// The log of n3 has two keys without an expiry. One then gets an expiry and is deleted, so its
+/// tombstone is short. The other nodes restart together before n3 returns.
+// Tests rule absent-logs-are-written-off (J13).
+pub(super) fn old_log_has_deleted_key(cluster: &Cluster) -> Result<()> {
+    const DELETED: Key<'_> = Key { database: 0, name: &[0] };
+    const KEPT: Key<'_> = Key { database: 0, name: &[1] };
+    const DAY: Expiry = Expiry::InMs(24 * 3_600_000);
+    logged(cluster, 3)?;
+    for key in [DELETED, KEPT] {
+        cluster.call(0, async move |app| {
+            app.keyspace().set(key, &[1], Expiry::Never, Condition::Always).await
+        })??;
+    }
+    sleep(SECOND);
+    cluster.end(&[2], End::PowerLoss)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    cluster
+        .call(0, async |app| app.keyspace().expire(DELETED, DAY, ExpireIf::default()).await)??;
+    let_time_pass(cluster, in_turn(cluster, &[Duration::from_hours(2), SECOND]))?;
+    sleep(10 * SECOND);
+    ensure!(cluster.call(0, async |app| app.keyspace().delete(DELETED).await)??, "no such key");
+    cluster.end(&[0, 1], End::Sigterm)?;
+    sleep(THREE_WEEKS);
+    cluster.form(3)?;
+    cluster.await_status(2, "its log is done with", |it| it.restore.is_none())?;
+    for node in 0..3 {
+        let values = [keys::get(cluster, node, 0)?, keys::get(cluster, node, 1)?];
+        ensure!(values == [None, Some(1)], "n{} reads {values:?}", node + 1);
+    }
+    Ok(())
+}
+
 /// Starts two nodes, and returns before the first has the ends of any other.
-fn begin_idleore(cluster: &Cluster) -> Result<()> {
+fn begin_restore(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: SECOND / 50, ..Link::LAN });
     (0..2).try_for_each(|node| cluster.start(node))?;
     let status = cluster.await_status(0, "it is a member", |it| it.incarnation != 0)?;
@@ -177,13 +216,13 @@ pub(super) fn requests_during_restore(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 1);
     (0..2).for_each(|node| cluster.network.delay_more((2, node), SECOND / 5));
     cluster.start(2)?;
-    begin_idleore(cluster)?;
+    begin_restore(cluster)?;
     users.check(cluster)
 }
 
 pub(super) fn crash_during_restore(cluster: &Cluster) -> Result<()> {
     let mut users = ends_in_second_log(cluster)?;
-    begin_idleore(cluster)?;
+    begin_restore(cluster)?;
     sleep(up_to(SECOND / 5));
     cluster.end(&[1], End::PowerLoss)?;
     if fastrand::bool() {

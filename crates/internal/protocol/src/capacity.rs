@@ -92,6 +92,15 @@ impl MemoryUse {
         after <= before || self.can_hold((self.bytes / before).saturating_mul(after))
     }
 
+    /// False if this process, which was one of `members_before`, would run short of memory with its
+    /// larger share in `layout`.
+    pub(crate) fn has_room_in(self, layout: &Layout, members_before: usize) -> bool {
+        // Each share is a number of copies, divided by a number of members.
+        let before = (layout.copies.among(members_before) * layout.members.len()).max(1) as u64;
+        let after = (layout.owners_per_slot() * members_before) as u64;
+        after <= before || self.can_hold(self.bytes.saturating_mul(after) / before)
+    }
+
     const fn can_hold(self, bytes: u64) -> bool {
         bytes <= self.bytes_max / 100 * EVICT_ABOVE_PERCENT as u64
     }

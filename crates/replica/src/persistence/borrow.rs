@@ -1,12 +1,12 @@
 //! Copies the logs that a restore needs from the free folders on the volume, because their nodes may
-//! not start again. It locks and changes none of these folders.
+//! not start again. It locks none of these folders, and changes none of their logs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::SystemTime;
 
 use protocol::persistence::{FoundLog, LogRecord, LogSummary, OwnLog};
-use protocol::{Digest, Options};
+use protocol::{Digest, MemoryUse, Options};
 use session::{Time, TokenKeys};
 
 use super::content::Content;
@@ -24,8 +24,6 @@ pub(super) struct Borrower<'a> {
     digests: Vec<Option<Digest>>,
     /// The memory that the node's own log took.
     own_bytes: usize,
-    /// True once a log has brought a slot that the earlier ones lack.
-    has_further_slots: bool,
 }
 
 impl<'a> Borrower<'a> {
@@ -35,8 +33,7 @@ impl<'a> Borrower<'a> {
             stores.with_slot(slot, |store| (store.count(slot) > 0).then(|| store.digest(slot)))
         };
         let digests = all_slots().map(digest).collect();
-        let own_bytes = stores.shards.borrow().iter().map(|shard| shard.store().bytes()).sum();
-        Self { stores, keys, options, digests, own_bytes, has_further_slots: false }
+        Self { stores, keys, options, digests, own_bytes: stores.bytes() }
     }
 
     /// True if `own` and the stores have changed. A node that has kept its sessions needs no log for
@@ -44,6 +41,7 @@ impl<'a> Borrower<'a> {
     /// later start without it, and miss its logouts.
     // Rule free-logs-are-borrowed (J12).
     pub(super) fn borrow_free_logs(mut self, own: &mut OwnLog, folder: &Folder) -> bool {
+        own.note_memory(self.memory_at_stop(own, folder));
         if self.stores.sessions() > 0 || !folder.is_latest_free {
             return false;
         }
@@ -52,7 +50,9 @@ impl<'a> Borrower<'a> {
         // Each log may name further nodes.
         while let Some(name) = own.needed_logs().difference(&tried).next().cloned() {
             tried.insert(name.clone());
-            let Some(free) = folder.neighbour(&name.0).filter(Folder::is_free) else { continue };
+            let Some(free) = folder.neighbour(&name.0).filter(Folder::free_if_abandoned) else {
+                continue;
+            };
             let path = free.log_path();
             match self.copy(&free, own, folder) {
                 Ok(Some(found)) => {
@@ -65,9 +65,6 @@ impl<'a> Borrower<'a> {
                 Err(_) if !free.is_free() => {}
                 Err(why) => tracing::warn!("a restore may need {path:?}, which {why}"),
             }
-        }
-        if self.has_further_slots {
-            own.need_members(self.members_needed(own.summary()));
         }
         has_borrowed
     }
@@ -90,7 +87,7 @@ impl<'a> Borrower<'a> {
         }
 
         let mut digests = self.digests.clone();
-        let has_further_slots = discard_known_slots(&stores, &mut digests);
+        discard_known_slots(&stores, &mut digests);
         found.sessions = stores.sessions() as u64;
         if found.sessions > 0 && !own.has_stop(view.writer) {
             write_sessions(view.writer, folder, self.keys, &stores)?;
@@ -103,7 +100,6 @@ impl<'a> Borrower<'a> {
 
         self.copy_ends(&stores);
         self.digests = digests;
-        self.has_further_slots |= has_further_slots;
         Ok(Some(found))
     }
 
@@ -124,29 +120,33 @@ impl<'a> Borrower<'a> {
         }
     }
 
-    /// Assumes that each member of the last view held as much as this node.
-    fn members_needed(&self, own: &LogSummary) -> usize {
-        let members = own.history.view.as_ref().map_or(1, |view| view.members.len());
+    /// An earlier process may have set the sessions aside, and ended during its wait for room.
+    fn memory_at_stop(&self, own: &OwnLog, folder: &Folder) -> MemoryUse {
+        let mut bytes = self.own_bytes;
+        // The restore reports a file that cannot be read.
+        if let Some(id) = own.stop_beside_borrowed()
+            && let Ok(file) = folder.open_set_aside(id)
+            && let Ok((_, _, set_aside)) = self.load(file)
+        {
+            bytes = bytes.max(set_aside.bytes());
+        }
         let bytes_max = self.options.bytes_max.saturating_mul(self.options.shards.into());
-        self.own_bytes.saturating_mul(members).div_ceil(bytes_max.max(1))
+        MemoryUse { bytes: bytes as u64, bytes_max: bytes_max as u64 }
     }
 }
 
 /// Discards the sessions of each slot that has the digest in `known`, and adds the digests of the
-/// slots that have none there. True if it has added one.
-fn discard_known_slots(stores: &Loading, known: &mut [Option<Digest>]) -> bool {
-    let mut has_added = false;
+/// slots that have none there.
+fn discard_known_slots(stores: &Loading, known: &mut [Option<Digest>]) {
     for (slot, known) in all_slots().zip(known) {
         stores.with_slot(slot, |store| {
             if *known == Some(store.digest(slot)) {
                 store.discard_sessions(slot, stores.now);
             } else if known.is_none() && store.count(slot) > 0 {
                 *known = Some(store.digest(slot));
-                has_added = true;
             }
         });
     }
-    has_added
 }
 
 /// Changes with each write to the log.

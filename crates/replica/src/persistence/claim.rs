@@ -3,7 +3,8 @@
 //!
 //! The file `owner` has a random token, and a number that its process raises several times a second.
 //! A process takes the file over if it has stopped changing. Its owner may only be paused, so an
-//! owner also checks the file before it relies on a write.
+//! owner also checks the file before it relies on a write. A process that only wants to read the log
+//! *revokes* such a claim: that stops a paused owner too, and keeps no next owner out.
 //!
 //! Each access opens the file anew, because only that makes NFS ask the server.
 
@@ -27,6 +28,9 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 const _: () = assert!(ABANDONED_AFTER.as_millis() >= 10 * RENEWAL_INTERVAL.as_millis());
 
 type Token = [u8; 16];
+
+/// The token of a revoked claim.
+const REVOKED: Token = [0; 16];
 
 /// The claim of this process. Dropping it frees the folder.
 pub(super) struct Claim {
@@ -93,15 +97,41 @@ fn remove_abandoned(path: &Path, abandoned_after: Duration) -> io::Result<bool> 
         read => read,
     }?;
     let Some(first) = first else { return Ok(false) };
-    let began = Instant::now();
-    while began.elapsed() < abandoned_after {
-        thread::sleep(RENEWAL_INTERVAL);
-        if fs::read(path).ok().as_ref() != Some(&first) {
-            return Err(in_use());
-        }
-    }
+    watch(path, &first, abandoned_after)?;
     unless_missing(fs::remove_file(path))?;
     Ok(true)
+}
+
+/// Fails unless the claim keeps its `first` content for that time, or is revoked.
+fn watch(path: &Path, first: &[u8], abandoned_after: Duration) -> io::Result<()> {
+    let began = Instant::now();
+    let mut content = first.to_vec();
+    while !content.starts_with(&REVOKED) {
+        if content != first {
+            return Err(in_use());
+        }
+        if began.elapsed() >= abandoned_after {
+            break;
+        }
+        thread::sleep(RENEWAL_INTERVAL);
+        content = fs::read(path).map_err(|_| in_use())?;
+    }
+    Ok(())
+}
+
+/// Blocks. Afterwards the log has all that the owner of an abandoned claim has ever confirmed.
+pub(super) fn revoke_abandoned(path: &Path, abandoned_after: Duration) -> io::Result<()> {
+    // Opened first, so that the write cannot reach the file of a new owner.
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    watch(path, &fs::read(path)?, abandoned_after)?;
+    file.write_all(&REVOKED)?;
+    file.sync_data()
+}
+
+/// True if the folder has no claim, or a revoked one.
+pub(super) fn is_unclaimed(path: &Path) -> bool {
+    unless_missing(fs::read(path))
+        .is_ok_and(|claim| claim.is_none_or(|it| it.starts_with(&REVOKED)))
 }
 
 /// A thread of its own, because the log may be busy for seconds, as when it is loaded.

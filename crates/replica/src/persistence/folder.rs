@@ -20,7 +20,7 @@ use std::time::{Duration, Instant, SystemTime};
 use session::ABSOLUTE_TIMEOUT_MS_MAX;
 use transport::NodeName;
 
-use super::claim::{ABANDONED_AFTER, Claim};
+use super::claim::{ABANDONED_AFTER, Claim, is_unclaimed, revoke_abandoned};
 use crate::system::{is_local_volume, owner_and_user, private_dir, private_file, sync_dir};
 
 const LOCK: &str = "lock";
@@ -215,7 +215,16 @@ impl Folder {
     /// True if no process has the folder. On a network volume, a crashed process still has it: it
     /// may only be paused.
     pub(super) fn is_free(&self) -> bool {
-        self.has_no_owner() && matches!(self.path.join(OWNER).try_exists(), Ok(false))
+        self.has_no_owner() && is_unclaimed(&self.path.join(OWNER))
+    }
+
+    /// The same, after it has revoked the claim of a process that has crashed or is paused. Blocks.
+    pub(super) fn free_if_abandoned(&self) -> bool {
+        if self.has_no_owner() {
+            // A claim that stays keeps the folder in use.
+            let _ = revoke_abandoned(&self.path.join(OWNER), self.volume.abandoned_after);
+        }
+        self.is_free()
     }
 
     /// Takes a shared lock for a moment, which only the lock of an owner prevents.
@@ -564,13 +573,31 @@ mod tests {
 
     /// Tests rule free-logs-are-borrowed (J12).
     #[test]
-    fn without_shared_locks_a_folder_is_free_only_after_a_clean_stop() {
+    fn without_shared_locks_the_folder_of_a_running_process_is_not_free() {
         let dir = tempfile::tempdir().unwrap();
-        let other = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        let mut other = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        other.volume.abandoned_after = NEVER;
         let owner = Folder::without_shared_locks(dir.path(), NEVER).unwrap();
-        assert!(!other.is_free());
+        assert!(!other.free_if_abandoned() && owner.is_locked());
         drop(owner);
         assert!(other.is_free());
+    }
+
+    /// Tests rule free-logs-are-borrowed (J12).
+    #[test]
+    fn a_revoked_claim_stops_its_paused_owner_and_keeps_no_next_one_out() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut other = Folder::unlocked(dir.path(), "n1".parse().unwrap());
+        // So the owner counts as paused.
+        other.volume.abandoned_after = Duration::ZERO;
+        let paused = Folder::without_shared_locks(dir.path(), NEVER).unwrap();
+        assert!(other.free_if_abandoned() && paused.check_lock().is_err());
+
+        let next = Folder::without_shared_locks(dir.path(), NEVER).unwrap();
+        let claim = next.lock.as_ref().and_then(|lock| lock.claim.as_ref()).unwrap();
+        assert!(claim.is_taken_over(), "it copies the log, which the paused owner still has open");
+        drop(paused);
+        assert!(next.is_locked() && !other.is_free());
     }
 
     fn folder(dir: &Path) -> Folder {

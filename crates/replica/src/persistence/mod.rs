@@ -103,6 +103,10 @@ impl Loading {
         self.shards.borrow().iter().map(|shard| shard.store().sessions()).sum()
     }
 
+    fn bytes(&self) -> usize {
+        self.shards.borrow().iter().map(|shard| shard.store().bytes()).sum()
+    }
+
     fn discard_sessions(&self) {
         for slot in all_slots() {
             self.with_slot(slot, |store| store.discard_sessions(slot, self.now));

@@ -9,14 +9,21 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::membership::{Copies, Layout, Member, View};
 
+impl Copies {
+    /// The number of copies in a cluster of this many members.
+    pub(crate) fn among(self, members: usize) -> usize {
+        match self {
+            Self::All => members,
+            Self::Count(count) => usize::from(count.get()).min(members),
+        }
+    }
+}
+
 impl Layout {
     /// How many members own each slot.
     #[must_use]
     pub fn owners_per_slot(&self) -> usize {
-        match self.copies {
-            Copies::All => self.members.len(),
-            Copies::Count(count) => usize::from(count.get()).min(self.members.len()),
-        }
+        self.copies.among(self.members.len())
     }
 
     /// True if this layout assigns this number of copies to these members.

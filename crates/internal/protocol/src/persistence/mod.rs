@@ -34,7 +34,8 @@
 //! (no transition runs), and all members with a log have sent their lists in that view. The owners
 //! then have the tombstones, which win the merge. The file stays until the sessions have *spread*
 //! to their owners, or until `max_age_ms` after the stop. A node whose last view had no other
-//! member has nobody to wait for, and keeps its sessions at once, unless its clock has gone back.
+//! member has nobody to wait for, and keeps its sessions at once, unless its clock has gone back
+//! or its log may be written off.
 //!
 //! A view is *redundant* if each logout was on two disks. If it had three members or more, and all
 //! but one are back from a stop in that view, they give the last log up after `SPARE_WAIT_MS`.
@@ -43,6 +44,9 @@
 //!
 //! Nodes that share a volume may return in a smaller number. So a starting process *borrows* each log
 //! that it needs and that no process uses: it copies the ends and the stops, and settles the writers.
+//!
+//! Members that have served with all sessions for an hour *write off* the logs of the absent nodes.
+//! Such a log still brings its ends, but no sessions.
 //!
 //! ## Requests in the meantime
 //!

@@ -12,6 +12,7 @@ mod borrowing;
 mod reporting;
 #[cfg(test)]
 mod tests;
+mod write_off;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use crate::limits::{
     LATER_STOP_MS, LONG_ABSENCE_MS, READ_RETRY_MS, SERVED_INTERVAL_MS, SPARE_WAIT_MS, STOPS_MAX,
 };
 use crate::membership::{MemberName, View};
+use crate::profile::MemoryUse;
 
 /// What a log says besides its sessions. Part of the format of logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,8 +146,14 @@ pub struct OwnLog {
     /// True once this process has kept the sessions of its log, or those of a stop have spread.
     has_restored: bool,
     resumes_alone: bool,
-    /// How many members have room for the sessions that this process has borrowed, and all others.
-    members_needed: usize,
+    /// What this node held at its stop, and its present limit.
+    memory: Option<MemoryUse>,
+    /// When this process first was a member.
+    member_since: Option<Time>,
+    /// Since when the members have had all sessions, or the last write-off if that is later.
+    complete_since: Option<Time>,
+    /// The unsettled processes whose logs a member has lacked. They may have the only copies.
+    missed: BTreeSet<u64>,
     report: LogReport,
 }
 
@@ -177,7 +185,10 @@ impl OwnLog {
             served: found.served,
             has_restored: false,
             resumes_alone: false,
-            members_needed: 1,
+            memory: None,
+            member_since: None,
+            complete_since: None,
+            missed: BTreeSet::new(),
             report: LogReport::default(),
         };
         let verdict = match own.summary.history.view {
@@ -209,7 +220,8 @@ impl OwnLog {
         let recent = served.minus(self.policy.wait_ms);
         let mut stop = Stop::new(view, served, *is_redundant, processes, recent);
         let ran_alone = stop.missing(processes, &Processes::new()).is_empty();
-        self.has_restored = ran_alone && !HybridClock::is_skewed(served, now);
+        self.has_restored =
+            ran_alone && !HybridClock::is_skewed(served, now) && !stop.may_be_written_off(now);
         self.resumes_alone = self.has_restored && now.since(served) < self.policy.wait_ms;
         if !self.has_restored {
             stop.sessions = sessions;
@@ -366,6 +378,7 @@ impl OwnLog {
             self.active_at = now;
         }
         if observed.is_ready && self.is_member() {
+            self.member_since.get_or_insert(now);
             self.summary.stops.iter_mut().for_each(|stop| _ = stop.waits_since.get_or_insert(now));
             self.note_redundancy(observed);
             self.forget_old(now);
@@ -388,6 +401,9 @@ impl OwnLog {
         stops.retain(|stop| stop.sessions > 0 || !self.awaited(stop, now).is_empty());
         self.summary.stops = stops;
         self.report = self.make_report(observed, is_informed);
+        if is_informed {
+            self.write_off_absent_logs(observed);
+        }
     }
 
     /// Identifies the view if this process is a member, and each member owns all that it holds.
@@ -456,7 +472,8 @@ impl OwnLog {
         let Some(view) = &self.view else { return };
         let mut stops = std::mem::take(&mut self.summary.stops);
         stops.retain(|stop| {
-            let is_needless = stop.is_obsolete(view, now) || self.is_owner_back(stop);
+            let is_needless =
+                stop.is_obsolete(view, &self.summary.processes, now) || self.is_owner_back(stop);
             self.is_under_way(stop) || !is_needless
         });
         self.summary.stops = stops;

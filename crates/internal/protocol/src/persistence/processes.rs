@@ -1,11 +1,12 @@
 //! The processes that may have confirmed an end, and whether the cluster has their ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use session::Time;
+use smol_str::SmolStr;
 
-use crate::limits::KNOWN_PROCESSES_MAX;
+use crate::limits::{KNOWN_PROCESSES_MAX, LONG_ABSENCE_MS};
 use crate::membership::{MemberName, View};
 
 /// Processes by their start numbers, with their names.
@@ -20,9 +21,18 @@ pub struct KnownProcesses(BTreeMap<u64, KnownProcess>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct KnownProcess {
     name: MemberName,
-    /// When it was last known to run, or was settled.
+    /// When it was last known to run, or was settled or written off.
     seen: Time,
     is_settled: bool,
+}
+
+/// The write-off of a process is a settled entry with this name, which no node can have. So every
+/// release merges it and passes it on, and none waits for it.
+const WRITE_OFF: MemberName = MemberName(SmolStr::new_static(""));
+
+/// Start numbers are random, so no process has this one.
+const fn write_off_key(start: u64) -> u64 {
+    !start
 }
 
 /// The known processes of a member, as it sends them to the other members of a stable view.
@@ -96,6 +106,28 @@ impl KnownProcesses {
 
     pub(super) fn is_settled(&self, start: u64) -> bool {
         self.0.get(&start).is_some_and(|process| process.is_settled)
+    }
+
+    /// Writes off each process that is long gone, unless its node is back with its log or a restore
+    /// has `missed` it.
+    pub(super) fn write_off_absent(
+        &mut self,
+        members: &Processes,
+        missed: &BTreeSet<u64>,
+        now: Time,
+    ) {
+        for (start, KnownProcess { name, seen, is_settled }) in self.0.clone() {
+            let is_back = is_settled && members.values().any(|member| *member == name);
+            let is_gone = !members.contains_key(&start) && now.since(seen) > LONG_ABSENCE_MS;
+            if name != WRITE_OFF && is_gone && !is_back && !missed.contains(&start) {
+                self.settle(write_off_key(start), &WRITE_OFF, now);
+            }
+        }
+    }
+
+    /// True if the cluster has served without this process until long after it last `ran`.
+    pub(super) fn is_written_off(&self, start: u64, ran: Time) -> bool {
+        self.0.get(&write_off_key(start)).is_some_and(|it| it.seen.since(ran) > LONG_ABSENCE_MS)
     }
 
     /// The processes that may hold ends which no other has, and when each was last seen.

@@ -124,15 +124,22 @@ impl Stop {
             && !view.has_lost_slots_since(self.view.epoch)
     }
 
-    /// True if the stop was long ago, and the cluster of `view` has kept all slots since. Its sessions
-    /// add nothing then, and a tombstone that was kept only briefly may be gone.
-    // Rule set-aside-at-start (J4).
-    pub(super) fn is_obsolete(&self, view: &View, now: Time) -> bool {
+    /// True if the cluster has long served without these sessions, so that a tombstone which was kept
+    /// only briefly may be gone.
+    // Rules set-aside-at-start (J4), absent-logs-are-written-off (J13).
+    pub(super) fn is_obsolete(&self, view: &View, known: &KnownProcesses, now: Time) -> bool {
         // A fixed member has the same generation after each start.
         let is_same_cluster = view.members.len() > 1
             && view.generation == self.view.generation
             && !view.has_lost_slots_since(self.view.epoch);
-        (self.is_superseded || is_same_cluster) && now.since(self.served) > LONG_ABSENCE_MS
+        let has_gone_on = self.is_superseded || is_same_cluster;
+        has_gone_on && now.since(self.served) > LONG_ABSENCE_MS
+            || known.is_written_off(self.id(), self.served)
+    }
+
+    /// True if an outlived process, which may only have been cut off, has had the time for a write-off.
+    pub(super) fn may_be_written_off(&self, now: Time) -> bool {
+        !self.outlived.is_empty() && now.since(self.served) > LONG_ABSENCE_MS
     }
 }
 

@@ -12,6 +12,7 @@ struct Volume {
     written: SystemTime,
     /// The memory of each shard of the next process.
     bytes_max: usize,
+    copies: Copies,
 }
 
 impl Volume {
@@ -24,6 +25,7 @@ impl Volume {
             epoch: 0,
             written: SystemTime::UNIX_EPOCH,
             bytes_max: 1 << 20,
+            copies: Copies::All,
         };
         members.chars().for_each(|name| volume.start(name));
         volume.log_view(members);
@@ -62,7 +64,7 @@ impl Volume {
     fn log_view(&mut self, members: &str) {
         self.epoch += 1;
         let names = members.chars().map(|name| name.to_string().as_str().into());
-        let mut view = View { epoch: self.epoch, ..View::fixed(names, Copies::All) };
+        let mut view = View { epoch: self.epoch, ..View::fixed(names, self.copies) };
         for (member, name) in view.members.iter_mut().zip(members.chars()) {
             member.start = self.running[&name].0;
         }
@@ -262,11 +264,52 @@ fn equal_copies_take_no_further_room() {
     assert_eq!(volume.crash_and_restore_on('a'), [key(1)]);
 }
 
+/// One copy of each session. Together they take this share of the memory of the next process.
+fn with_sessions_for(percent: usize) -> Volume {
+    let mut volume = with_different_logs();
+    // So large that roundings do not matter.
+    volume.process('a').write(3, 1, &"x".repeat(4_000));
+    volume.flush('a');
+    let shards = volume.process('a').stores.shards.get_mut();
+    let bytes: usize = shards.iter().map(|shard| shard.store().bytes()).sum();
+    volume.bytes_max = 3 * bytes * 100 / percent / usize::from(SHARDS);
+    volume.copies = Copies::Count(std::num::NonZeroU16::MIN);
+    volume
+}
+
 /// Tests rule free-logs-are-borrowed (J12).
 #[test]
-fn a_node_without_room_for_the_borrowed_sessions_waits_for_other_nodes() {
-    let mut volume = with_different_logs();
-    volume.bytes_max = 1;
+fn a_node_that_would_evict_the_borrowed_sessions_waits_for_other_nodes() {
+    let mut volume = with_sessions_for(95);
     assert_eq!(volume.crash_and_restore_on('a'), []);
     assert!(volume.process('a').log.control.report().holds_requests());
+    assert!(with_sessions_for(80).crash_and_restore_on('a').contains(&key(2)));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn the_wait_for_room_outlasts_a_restart() {
+    let mut volume = with_sessions_for(200);
+    for _ in 0..3 {
+        assert_eq!(volume.crash_and_restore_on('a'), []);
+    }
+    volume.bytes_max *= 3;
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn no_node_waits_for_room_if_each_member_holds_all_sessions() {
+    let mut volume = with_sessions_for(400);
+    volume.copies = Copies::All;
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+}
+
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn the_claim_of_a_crashed_node_does_not_keep_its_log_from_being_borrowed() {
+    let mut volume = with_different_logs();
+    fs::write(volume.dir.path().join("c/owner"), [7; 24]).unwrap();
+    assert!(volume.crash_and_restore_on('a').contains(&key(2)));
+    assert!(volume.process('a').has_ended(1));
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use session::Time;
 
 use super::{FoundLog, LogSummary, OwnLog};
-use crate::membership::MemberName;
+use crate::membership::{MemberName, View};
 use crate::persistence::{Processes, Stop};
+use crate::profile::MemoryUse;
 
 impl OwnLog {
     /// The nodes whose logs a restore needs, as far as this log knows.
@@ -48,9 +49,18 @@ impl OwnLog {
         self.summary.processes.merge(processes, &Processes::new());
     }
 
-    /// Fewer members have no room for all sessions.
-    pub const fn need_members(&mut self, members: usize) {
-        self.members_needed = members;
+    /// The id of this node's largest stop, if borrowed sessions wait beside it.
+    #[must_use]
+    pub fn stop_beside_borrowed(&self) -> Option<u64> {
+        let stops = self.summary.stops.iter().filter(|stop| stop.sessions > 0);
+        let (borrowed, own): (Vec<&Stop>, _) = stops.partition(|stop| self.is_borrowed(stop));
+        let largest = own.into_iter().max_by_key(|stop| stop.sessions)?;
+        (!borrowed.is_empty()).then_some(largest.id())
+    }
+
+    /// The memory that this node used at its stop, and its present limit.
+    pub const fn note_memory(&mut self, memory: MemoryUse) {
+        self.memory = Some(memory);
     }
 
     /// True if `stop` is borrowed, and its node has come to restore it.
@@ -61,12 +71,15 @@ impl OwnLog {
     /// True while a restore would evict sessions, and the owners of the borrowed logs may yet come.
     // Rule free-logs-are-borrowed (J12).
     pub(super) fn awaits_room(&self, now: Time) -> bool {
-        let awaits_owner = |stop: &Stop| {
+        let layout = self.view.as_ref().and_then(View::stable_layout);
+        let (Some(memory), Some(layout)) = (self.memory, layout) else { return false };
+        let lacks_room = |stop: &Stop| {
             self.is_borrowed(stop)
                 && !stop.is_superseded
-                && Self::waits(stop, self.policy.wait_ms, now)
+                && !memory.has_room_in(layout, stop.view.members.len())
         };
-        self.members.len() < self.members_needed && self.summary.stops.iter().any(awaits_owner)
+        self.member_since.is_some_and(|since| now.since(since) < self.policy.wait_ms)
+            && self.summary.stops.iter().any(lacks_room)
     }
 
     fn is_borrowed(&self, stop: &Stop) -> bool {

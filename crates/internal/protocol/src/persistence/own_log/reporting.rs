@@ -3,7 +3,6 @@
 use session::Time;
 
 use super::{Observed, OwnLog};
-use crate::limits::LONG_ABSENCE_MS;
 use crate::membership::MemberName;
 use crate::persistence::{LogReport, Stop, Unrestored};
 
@@ -11,7 +10,7 @@ impl OwnLog {
     // Rule unrestored-is-not-absent (J7).
     pub(super) fn make_report(&self, observed: &Observed<'_>, is_informed: bool) -> LogReport {
         let mut report = LogReport { has_copies: observed.has_copies, ..LogReport::default() };
-        if self.lacks_process(observed.now) || !self.summary.stops.is_empty() {
+        if self.lacks_process() || !self.summary.stops.is_empty() {
             report.unrestored = Unrestored::Possible;
         }
         let is_joining = |name: &MemberName| self.members.values().all(|member| member != name);
@@ -35,16 +34,6 @@ impl OwnLog {
                 && report.unrestored < Unrestored::Needed
                 && observed.peers.values().flatten().all(is_served);
         report
-    }
-
-    /// True if the log of an absent process may have sessions that the members lack. The level costs
-    /// a tombstone for each deleted key, so a machine that was replaced must not keep it for weeks.
-    fn lacks_process(&self, now: Time) -> bool {
-        let has_lost_slots = self.view.as_ref().is_some_and(|view| !view.losses.is_empty());
-        self.summary.processes.unsettled().any(|(start, _, seen)| {
-            !self.members.contains_key(&start)
-                && (has_lost_slots || now.since(seen) <= LONG_ABSENCE_MS)
-        })
     }
 
     fn report_missing(&self, stop: &Stop, now: Time, report: &mut LogReport) {

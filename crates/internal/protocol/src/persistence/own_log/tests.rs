@@ -45,7 +45,8 @@ fn observed(now: Time) -> Observed<'static> {
 /// These processes are the members of a stable view, and exchange their reports and lists.
 fn meet(logs: &mut [&mut OwnLog], observed: &Observed<'_>) {
     let starts: Vec<u64> = logs.iter().map(|log| log.start).collect();
-    let view = agreed(50 + starts.len() as u64, &[&starts]);
+    let mut view = agreed(50 + starts.len() as u64, &[&starts]);
+    view.layouts[0].copies = crate::fixtures::copies(1);
     logs.iter_mut().for_each(|log| log.handle_view(&view, observed.now));
     for _ in 0..3 {
         let said = |log: &&mut OwnLog| {
@@ -310,15 +311,96 @@ fn bound_long_absence_ms() {
 /// Tests rule unrestored-is-not-absent (J7).
 #[test]
 fn a_lost_machine_costs_tombstones_for_weeks_only_if_it_may_have_the_last_copies() {
+    let lost = [(session::Slot::new(0).unwrap(), 11)].into();
+    for (losses, level) in [(BTreeMap::new(), Unrestored::Nothing), (lost, Unrestored::Possible)] {
+        let mut log = running(1, &[&[1, 2]]);
+        log.policy.max_age_ms = 2 * WEEK_MS;
+        log.handle_view(&View { losses, ..agreed(11, &[&[1]]) }, NOW);
+        for ms in [0, WEEK_MS, WEEK_MS + 1] {
+            log.review(&observed(NOW.plus(ms)));
+        }
+        assert_eq!(log.report.unrestored, level);
+    }
+}
+
+/// The members restore what they can at `from`, and then serve until `until`.
+fn serve(logs: &mut [&mut OwnLog], from: Time, until: Time) {
+    for now in [from, from, until] {
+        meet(logs, &Observed { has_spread: true, ..observed(now) });
+        for log in logs.iter_mut() {
+            log.sessions_to_read().inspect(|id| log.handle_read(*id));
+        }
+    }
+}
+
+/// True if the sessions of `old` return, when it starts a week later beside the successor of `other`.
+fn returns_after_restart(old: &OwnLog, other: &OwnLog, stopped: Time) -> bool {
     let now = NOW.plus(WEEK_MS);
-    let mut log = running(1, &[&[1, 2], &[1]]);
-    log.policy.max_age_ms = 2 * WEEK_MS;
-    log.review(&observed(now));
-    assert_eq!(log.report.unrestored, Unrestored::Nothing);
-    let losses = [(session::Slot::new(0).unwrap(), 11)].into();
-    log.handle_view(&View { losses, ..agreed(11, &[&[1]]) }, now);
-    log.review(&observed(now));
-    assert_eq!(log.report.unrestored, Unrestored::Possible);
+    let mut returned = restart_at(old, NOW, now);
+    let mut other = restart_at(other, stopped, now);
+    meet(&mut [&mut other, &mut returned], &observed(now));
+    returned.has_restored || returned.summary.set_aside().eq([old.start])
+}
+
+/// Tests rule absent-logs-are-written-off (J13).
+#[test]
+fn a_log_brings_no_sessions_once_the_cluster_has_stopped_keeping_ends_for_it() {
+    let crashed = of_earlier_cluster(2, &[1, 2]);
+    let mut cut_off = crashed.clone();
+    cut_off.handle_view(&View { generation: 0, ..agreed(11, &[&[2]]) }, NOW);
+    for (ms, may_return) in [(LONG_ABSENCE_MS, true), (LONG_ABSENCE_MS + 1, false)] {
+        let mut survivor = of_earlier_cluster(1, &[1, 2]);
+        survivor.policy.max_age_ms = WEEK_MS;
+        serve(&mut [&mut survivor], NOW, NOW.plus(ms));
+        assert_eq!(survivor.report.unrestored == Unrestored::Possible, may_return);
+        for old in [&crashed, &cut_off] {
+            assert_eq!(returns_after_restart(old, &survivor, NOW.plus(ms)), may_return);
+        }
+    }
+}
+
+/// Tests rule absent-logs-are-written-off (J13).
+#[test]
+fn a_log_that_was_borrowed_or_given_up_is_written_off_too() {
+    let old = of_earlier_cluster(2, &[1, 2]);
+    let mut borrower = restart_at(&of_earlier_cluster(1, &[1, 2]), NOW, NOW);
+    let mut without = borrower.clone();
+    borrower.borrow_log(FoundLog { sessions: 0, ..found(&old) }, &name(2), NOW);
+    without.give_up(&[(2, name(2))].into(), NOW);
+    for mut log in [borrower, without] {
+        let stopped = NOW.plus(2 * HOUR_MS);
+        serve(&mut [&mut log], NOW, stopped);
+        assert!(!returns_after_restart(&old, &log, stopped));
+    }
+}
+
+/// Process 1 waits with its sessions, or has none because it has handed them over before it left.
+/// Tests rule absent-logs-are-written-off (J13).
+#[test]
+fn no_log_is_written_off_that_a_restore_lacks() {
+    let now = NOW.plus(WEEK_MS);
+    for sessions in [5, 0] {
+        let mut late = restart_at(&of_earlier_cluster(2, &[1, 2]), NOW, now);
+        let found = FoundLog { sessions, ..found(&of_earlier_cluster(1, &[1, 2])) };
+        let (mut early, _) = OwnLog::new(found, &name(101), 101, late.policy, NOW);
+        let mut new = running(3, &[]);
+        new.policy = late.policy;
+        for hours in 0..4 {
+            meet(&mut [&mut early, &mut new], &observed(NOW.plus(hours * 2 * HOUR_MS)));
+        }
+        assert_eq!(new.report.unrestored, Unrestored::Possible);
+        meet(&mut [&mut early, &mut new, &mut late], &observed(now));
+        assert_eq!(late.sessions_to_read(), Some(2));
+    }
+}
+
+/// Tests rule set-aside-at-start (J4).
+#[test]
+fn a_node_that_has_outlived_the_others_restores_alone_after_weeks() {
+    let now = NOW.plus(3 * WEEK_MS);
+    let mut log = restart_at(&running(1, &[&[1, 2], &[1]]), NOW, now);
+    serve(&mut [&mut log], now, now);
+    assert!(log.has_restored && !log.report.holds_requests());
 }
 
 /// Tests rule all-ends-first (J6).
@@ -375,7 +457,7 @@ fn a_borrowed_log_brings_the_processes_that_it_has_met() {
 fn too_few_members_for_the_sessions_wait_for_the_owners_of_borrowed_logs() {
     let mut log = borrower();
     log.borrow_log(found(&running(2, &[&[1, 2, 3]])), &name(2), NOW);
-    log.need_members(2);
+    log.note_memory(MemoryUse { bytes: 500, bytes_max: 1_000 });
     for ms in [0, WAIT_MS - 1] {
         meet(&mut [&mut log], &observed(NOW.plus(ms)));
         assert!(log.sessions_to_read().is_none() && log.report.holds_requests());
@@ -385,6 +467,11 @@ fn too_few_members_for_the_sessions_wait_for_the_owners_of_borrowed_logs() {
     // The same name, and so the same folder.
     meet(&mut [&mut joined, &mut running(3, &[])], &observed(NOW.plus(WAIT_MS - 1)));
     assert!(joined.sessions_to_read().is_some() && joined.summary.set_aside().eq([1, 2]));
+
+    let mut restarted = restart(&log);
+    restarted.note_memory(MemoryUse { bytes: 500, bytes_max: 1_000 });
+    meet(&mut [&mut restarted], &observed(NOW.plus(WAIT_MS)));
+    assert_eq!(restarted.sessions_to_read(), None, "the wait begins anew");
 
     meet(&mut [&mut log], &observed(NOW.plus(WAIT_MS)));
     assert!(log.sessions_to_read().is_some());
