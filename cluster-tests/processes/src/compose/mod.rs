@@ -62,7 +62,8 @@ pub enum ContainerScenario {
     /// An operator changes the mode, and changes it back
     ModeChange,
     /// The files of configs/docker build the program of the README, which runs behind HAProxy; users
-    /// stay signed in from 3 to 5 to 3 containers, and over a deploy, a crash of all, and down and up
+    /// stay signed in from 3 to 5 to 3 containers, and over a deploy, a crash of all, and down and up.
+    /// The service finds the package's library.toml in the image
     Recipe,
     /// The archive, the wheel and the image of `cargo x dist` are installed, and serve sessions
     Install,

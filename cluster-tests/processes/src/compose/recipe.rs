@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
-use super::engine::Engine;
+use super::engine::{Engine, LABEL};
 use super::image::{
     BuildFolders, compile_example, copy, copy_installed, copy_with_libraries, path_text,
     write_script,
@@ -75,7 +75,8 @@ pub(super) fn operate(
     let project =
         Project { engine, scope, folder: tempfile::tempdir()?, mode: run.settings.mode.name() };
     run.status.step("building the images");
-    project.create(run.program.run(["secret"])?.trim(), folders)?;
+    let secret = run.program.run(["secret"])?;
+    project.create(secret.trim(), folders)?;
     project.compose(&engine.up())?;
     let balancer = project.wait_until_balanced(REPLICAS)?;
     let mut users = Vec::new();
@@ -96,6 +97,8 @@ pub(super) fn operate(
             .and_then(|()| project.check_users(&mut users, size))
             .with_context(|| format!("after {name}:\n{}", project.logs()))?;
     }
+    run.status.step("a package with library.toml");
+    project.load_configuration(secret.trim())?;
     let mut report = run.new_report();
     report.sessions = USERS as u64;
     report.writes = users.iter().map(|user| user.visits).sum();
@@ -128,6 +131,7 @@ impl Project<'_> {
         let service = compile_example(folders, "counter")?;
         copy_installed(&["sh", "cp", "mkdir", "haproxy"], &root)?;
         copy_with_libraries(&service, &root, "my-service")?;
+        copy_with_libraries(&compile_example(folders, "devices")?, &root, "devices")?;
         // Only the image for the build gets the program.
         let tools = context.path().join("tools");
         write_script(&tools.join("bin/cargo"), CARGO)?;
@@ -146,6 +150,26 @@ impl Project<'_> {
 
     fn image(&self, stage: &str) -> String {
         self.scope.name_of(&format!("base:{stage}"))
+    }
+
+    /// The example `devices` passes its first argument to `Config::load`.
+    fn load_configuration(&self, secret: &str) -> Result<()> {
+        let package = self.folder.path();
+        copy(&recipe("production/library.toml"), &package.join("library.toml"))?;
+        let name = self.scope.name_of("configured");
+        let build = format!("--build-arg=BUILD_IMAGE={}", self.image("build"));
+        let run = format!("--build-arg=RUN_IMAGE={}", self.image("run"));
+        self.engine.docker(&["build", "-q", &build, &run, "-t", &name, path_text(package)?])?;
+
+        let secret = format!("--env=REPLICA__CLUSTER__SECRET={secret}");
+        let mut arguments = vec!["run", "-d", "--label", LABEL, "--name", &name, &secret];
+        arguments.extend(["--env=REPLICA__CLUSTER__SEEDS=127.0.0.1", "--publish=127.0.0.1::8080"]);
+        arguments.extend(["--entrypoint=/devices", &name, "library.toml", "0.0.0.0:8080"]);
+        self.engine.docker(&arguments)?;
+        self.engine.wait_until_serving(&name).with_context(|| self.engine.logs(&name))?;
+        // Only the file names this folder.
+        let has_log = "test -s /var/lib/sessions/*/sessions.log";
+        self.engine.docker(&["exec", &name, "sh", "-c", has_log]).map(drop)
     }
 
     /// No request may fail.

@@ -1,4 +1,4 @@
-//! The unit in `configs/systemd`: its command and its variables, without systemd.
+//! The unit in `configs/systemd`: its command, variables and folders, without systemd.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,7 +23,11 @@ fn values(key: &str) -> impl Iterator<Item = &'static str> {
 /// Machines with the unit and the program of the README. Each machine is a seed.
 struct Machines {
     program: NodeProgram,
+    /// What the user puts before the arguments of the unit.
+    first_arguments: &'static [&'static str],
     secret: String,
+    /// Stands for `/etc`.
+    settings: TempDir,
     /// Each stands for `/var/lib`.
     states: Vec<TempDir>,
     http: Vec<SocketAddr>,
@@ -34,11 +38,14 @@ impl Machines {
     fn new(count: usize) -> Self {
         let machines = Self {
             program: NodeProgram::at(build_examples(&["counter"]).unwrap().join("counter")),
+            first_arguments: &[],
             secret: generate_secret(),
+            settings: TempDir::new().unwrap(),
             states: (0..count).map(|_| TempDir::new().unwrap()).collect(),
             http: free_tcp_ports(count).unwrap(),
             quic: free_udp_ports(count).unwrap().iter().map(ToString::to_string).collect(),
         };
+        std::fs::create_dir(machines.configuration_directory()).unwrap();
         for (machine, state) in machines.states.iter().enumerate() {
             // For a dynamic user, the directory is a link.
             let private = state.path().join("private");
@@ -46,6 +53,10 @@ impl Machines {
             std::os::unix::fs::symlink(private, machines.state_directory(machine)).unwrap();
         }
         machines
+    }
+
+    fn configuration_directory(&self) -> PathBuf {
+        self.settings.path().join(values("ConfigurationDirectory").next().unwrap())
     }
 
     fn state_directory(&self, machine: usize) -> PathBuf {
@@ -64,7 +75,10 @@ impl Machines {
     fn start(&self, machine: usize) -> Process {
         let http = self.http[machine].to_string();
         let line = values("ExecStart").next().unwrap().replace("0.0.0.0:8080", &http);
-        let mut command = self.program.command(line.split(' ').skip(1));
+        let mut command = self.program.command(self.first_arguments);
+        command.args(line.split(' ').skip(1));
+        let folder = values("WorkingDirectory").next().unwrap_or("/");
+        command.current_dir(folder.replace("%E", self.settings.path().to_str().unwrap()));
         for variable in values("Environment") {
             let (name, value) = variable.split_once('=').unwrap();
             command.env(name, value.replace("%S", self.states[machine].path().to_str().unwrap()));
@@ -133,6 +147,20 @@ fn the_command_of_the_unit_keeps_sessions_in_its_state_directory() {
 
     let _processes = machines.start_all();
     machines.assert_signed_in(&ada);
+}
+
+/// The example passes its first argument to `Config::load`.
+#[test]
+fn a_service_under_the_unit_loads_the_file_for_production() {
+    let machines = Machines {
+        program: NodeProgram::at(build_examples(&["devices"]).unwrap().join("devices")),
+        first_arguments: &["library.toml"],
+        ..Machines::new(1)
+    };
+    let file = include_str!("../../../../configs/production/library.toml");
+    std::fs::write(machines.configuration_directory().join("library.toml"), file).unwrap();
+    let _processes = machines.start_all();
+    assert!(machines.node_folder(0).is_dir(), "the unit's persistence.dir overrides the file's");
 }
 
 #[test]
