@@ -68,13 +68,11 @@ pub use operators::{OperatorRequest, Operators};
 pub use probe::{Obstacle, probe};
 pub use system::exposed_permissions;
 pub use tls::cipher::Cipher;
-#[cfg(feature = "issue")]
 pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};
 pub use tls::credentials::install_default_provider;
 pub use tls::identity::{
     Holder, Identity, IdentityError, OperatorIdentity, PEM_BYTES_MAX, TlsFile, TlsPaths,
 };
-#[cfg(feature = "issue")]
 pub use tls::issue;
 pub use tls::problem::CertificateProblem;
 pub use tls::revocation::files::{RevocationFileError, RevocationPaths};

@@ -26,7 +26,6 @@ pub fn exposed_permissions(_: &Metadata) -> Option<u32> {
 
 /// Options that create a new file with these permissions. Without Unix, it inherits those of its
 /// folder.
-#[cfg_attr(not(feature = "issue"), expect(dead_code, reason = "only issued files are created"))]
 pub(crate) fn create_new(permissions: u32) -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);

@@ -22,7 +22,6 @@ use crate::name::{ClusterName, NodeName};
 use crate::system::exposed_permissions;
 use crate::tls::expiry::Lifetime;
 use crate::tls::identity::{Holder, IdentityError, PEM_BYTES_MAX, TlsFile, TlsPaths};
-#[cfg(feature = "issue")]
 use crate::tls::issue::CertAndKey;
 use crate::tls::secret::Secret;
 use crate::tls::subject::Subject;
@@ -68,7 +67,6 @@ impl Credentials {
     }
 
     /// Credentials that this process has issued. `trusted` has the authorities, as PEM.
-    #[cfg(feature = "issue")]
     pub(super) fn issued(
         trusted: &str,
         issued: CertAndKey,

@@ -12,7 +12,6 @@ use thiserror::Error;
 
 use crate::name::{ClusterName, NodeName};
 use crate::tls::credentials::Credentials;
-#[cfg(feature = "issue")]
 use crate::tls::issue::{Ca, IssueError, Validity};
 use crate::tls::revocation::Revocations;
 use crate::tls::revocation::files::{self, RevocationFileError, RevocationPaths};
@@ -32,7 +31,6 @@ pub struct TlsPaths {
     pub key: PathBuf,
 }
 
-#[cfg(feature = "issue")]
 impl TlsPaths {
     /// What messages show for an identity without files.
     pub(super) fn in_memory() -> Self {
@@ -306,14 +304,12 @@ impl Identity {
     ///
     /// # Errors
     /// [`IssueError::Certificate`] if the library reports an error.
-    #[cfg(feature = "issue")]
     pub fn in_memory(ca: &Ca, name: &NodeName, validity: Validity) -> Result<Self, IssueError> {
         let issued = ca.node(name, validity)?;
         let trusted = &ca.files().cert_pem;
         Ok(Self::without_files(Credentials::issued(trusted, issued, Holder::Node, ca.cluster())?))
     }
 
-    #[cfg(feature = "issue")]
     pub(super) fn without_files(credentials: Credentials) -> Self {
         Self {
             credentials: Arc::new(credentials),

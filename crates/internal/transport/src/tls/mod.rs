@@ -2,12 +2,10 @@
 //! data.
 
 pub(crate) mod cipher;
-#[cfg(feature = "issue")]
 pub(crate) mod cluster_secret;
 pub(crate) mod credentials;
 pub(crate) mod expiry;
 pub(crate) mod identity;
-#[cfg(feature = "issue")]
 pub mod issue;
 pub(crate) mod problem;
 pub(crate) mod reload;

@@ -41,7 +41,6 @@ pub(crate) fn node_dns_name(name: &NodeName, cluster: &ClusterName) -> String {
 }
 
 /// The DNS name in an operator certificate.
-#[cfg(feature = "issue")]
 pub(crate) fn operator_dns_name(name: &NodeName, cluster: &ClusterName) -> String {
     format!("{name}.{OPERATOR}.{cluster}{SUFFIX}")
 }

@@ -53,13 +53,11 @@ impl Serial {
     }
 
     /// The serial number of a certificate; `None` if it cannot be parsed.
-    #[cfg(feature = "issue")]
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         Some(Self::new(certificate.serial()))
     }
 
-    #[cfg(feature = "issue")]
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
@@ -185,7 +183,6 @@ impl RevocationList {
         self.revoked.contains_key(serial)
     }
 
-    #[cfg(feature = "issue")]
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&Serial, Duration)> {
         self.revoked.iter().map(|(serial, since)| (serial, *since))
     }

@@ -33,7 +33,6 @@ impl ListNumber {
     }
 
     /// The number after this one; the last number stays.
-    #[cfg(feature = "issue")]
     pub(crate) fn next(mut self) -> Self {
         if let Some(place) = self.0.iter().rposition(|byte| *byte < u8::MAX) {
             self.0[place] += 1;
