@@ -41,9 +41,9 @@ pub use proposal_client::ProposalClient;
 pub use raft_types::CommandResult;
 pub use settings::RaftSettings;
 pub use store::RaftStore;
+pub use voter::Voter;
 pub use voter::requests::VoterResponse;
 pub use voter::supervisor::VoterStartError;
-pub use voter::{ChangeVotersError, Voter};
 pub use wire::{decode_message, encode_message};
 
 /// The result of this crate's large asynchronous functions. An `async fn` is compiled in the crate

@@ -89,11 +89,6 @@ impl ReplicationSection {
         if self.ack_required { self.ack } else { Ack::Local }
     }
 
-    /// The number of copies that this node announces to the leader.
-    pub(crate) const fn configured(&self) -> Copies {
-        self.copies
-    }
-
     /// The configured mode and its backups, as keys of the configuration.
     #[must_use]
     pub fn describe_mode(&self) -> String {

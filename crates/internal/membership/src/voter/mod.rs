@@ -20,7 +20,7 @@ use membership_machine::{
     millis,
 };
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
 use parking_lot::Mutex;
 use protocol::{MembershipCommand, View};
@@ -40,23 +40,6 @@ use crate::wire::{ProposalResult, RaftRequest, RaftResponse};
 
 /// A learner counts as caught up if it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 16;
-
-/// Why a change of the voters failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeVotersError {
-    /// Only the leader changes the voters, and it does so automatically.
-    #[error("this voter is not the leader")]
-    NotLeader,
-    /// Another change is in progress. Try again later.
-    #[error("another change of the voters is in progress")]
-    InProgress,
-    /// The change does not apply to the current voters. Compute a new one.
-    #[error("the change does not apply to the current voters")]
-    NotApplicable,
-    /// The outcome is unknown. Check the voters later.
-    #[error("the change was not committed in time; it may be committed later")]
-    Unknown,
-}
 
 /// A running voter. It stops with [`Self::stop`] or when it is dropped.
 pub struct Voter {
@@ -203,17 +186,17 @@ impl Voter {
     /// Changes the voters; only the leader can. Returns once the change is committed.
     ///
     /// # Errors
-    /// [`ChangeVotersError`].
+    /// The reason, for the log. The change may still be committed later.
     pub fn change_voters(
         &self,
         change: VoterChange,
         time_limit: Duration,
-    ) -> BoxFuture<'_, Result<(), ChangeVotersError>> {
+    ) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            let raft = self.shared.raft().ok_or(ChangeVotersError::NotLeader)?;
+            let raft = self.shared.raft().ok_or("Raft is not running")?;
             let status = raft_status(&raft);
             if !status.is_leader || self.shared.has_lost_quorum() {
-                return Err(ChangeVotersError::NotLeader);
+                return Err("this voter is not the leader".to_owned());
             }
             let members = match change {
                 VoterChange::AddLearner { id, raft_node } => {
@@ -234,23 +217,8 @@ impl Voter {
             let change = self.shared.muting.during(raft.change_membership(members, false));
             match tokio::time::timeout(time_limit, change).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                    Err(match error {
-                        ChangeMembershipError::InProgress(_)
-                        | ChangeMembershipError::UncommittedLeaderLog(_) => {
-                            ChangeVotersError::InProgress
-                        }
-                        ChangeMembershipError::EmptyMembership(_)
-                        | ChangeMembershipError::LearnerNotFound(_)
-                        | ChangeMembershipError::UnsupportedMembershipTransition(_)
-                        | ChangeMembershipError::NodeMetadataChanged(_)
-                        | ChangeMembershipError::UnprovenReadWriteIntersection(_)
-                        | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
-                        | ChangeMembershipError::UserDefined(_) => ChangeVotersError::NotApplicable,
-                    })
-                }
-                // This voter led, so the entry may still be committed.
-                Ok(Err(_)) | Err(_) => Err(ChangeVotersError::Unknown),
+                Ok(Err(error)) => Err(error.to_string()),
+                Err(_) => Err("the change was not committed in time".to_owned()),
             }
         })
     }

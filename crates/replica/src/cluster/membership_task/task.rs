@@ -479,7 +479,7 @@ fn settings(config: &Config) -> Settings {
         voters: cluster.voters,
         voter_replace_after: cluster.voter_replace_after,
         return_within: cluster.return_within,
-        configured: config.replication().configured(),
+        configured: config.replication().copies,
         ack_required: config.replication().ack_required,
         commit_timeout: COMMIT_TIMEOUT,
         first_join_timeout: FIRST_JOIN_TIMEOUT,
