@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use transport::issue::{Ca, FileAccess, Issued, Validity, write_new};
+use transport::issue::{Ca, FileAccess, Issued, Validity, replace_file};
 use transport::{Holder, RevocationList, Serial};
 
 use super::files::cannot_write;
@@ -97,10 +97,6 @@ fn read_lists(ca: &Ca, path: &Path) -> Result<(Option<RevocationList>, String)> 
 
 /// Replaces a file atomically.
 fn replace(path: &Path, text: &str, readers: FileAccess) -> Result<()> {
-    let new = path.with_extension("new");
-    // Remove the file of an interrupted attempt.
-    let _ = fs::remove_file(&new);
-    let written = write_new(&new, text.as_bytes(), readers);
-    let replaced = written.and_then(|()| fs::rename(&new, path));
+    let replaced = replace_file(path, text.as_bytes(), readers);
     Ok(replaced.map_err(|error| cannot_write(path, &error))?)
 }

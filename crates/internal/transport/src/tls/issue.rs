@@ -383,6 +383,18 @@ pub fn write_new(path: &Path, bytes: &[u8], readers: FileAccess) -> io::Result<(
     file.sync_all()
 }
 
+/// Replaces a file atomically: after a crash, either the old or the new content is there.
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn replace_file(path: &Path, bytes: &[u8], readers: FileAccess) -> io::Result<()> {
+    let new = path.with_extension("new");
+    // Remove the file of an interrupted attempt.
+    let _ = std::fs::remove_file(&new);
+    write_new(&new, bytes, readers)?;
+    std::fs::rename(new, path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,15 +1,16 @@
 //! A file beside the log that says how the time of the cluster relates to the clocks of this machine.
 //! Without it, a restart after a jump of the wall clock would expire the sessions in the log.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use session::Time;
+use transport::issue::{FileAccess, replace_file};
 
 use super::{Clock, JUMP_US, Reading};
-use crate::system::{boot_id, private_file, sync_dir};
+use crate::system::{boot_id, sync_dir};
 
 /// How often the record is compared with the clocks. It is written only if it has become wrong.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,11 +72,7 @@ impl ClockRecord {
     }
 
     fn write(&self, path: &Path) -> io::Result<()> {
-        let new = path.with_extension("new");
-        let mut file = private_file().write(true).create(true).truncate(true).open(&new)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_data()?;
-        std::fs::rename(new, path)?;
+        replace_file(path, &serde_json::to_vec(self)?, FileAccess::Secret)?;
         path.parent().map_or(Ok(()), sync_dir)
     }
 }

@@ -1,14 +1,12 @@
 //! Revocation lists on disk: one file for lists from an administrator, and one in which the node
 //! keeps the newest lists for its next start.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
 use rustls_pki_types::CertificateRevocationListDer;
 use rustls_pki_types::pem::PemObject;
 use thiserror::Error;
@@ -18,9 +16,7 @@ use super::{NewestLists, RevocationError, Revocations};
 use crate::counters::count;
 use crate::endpoint::Shared;
 use crate::tls::credentials::{pem_text, read_bytes};
-
-/// Length of a line of PEM, in characters (RFC 7468 section 2).
-const PEM_LINE: usize = 64;
+use crate::tls::issue::{FileAccess, replace_file};
 
 /// Files with revocation lists (one or more in PEM, or one in DER). A missing file revokes nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -94,7 +90,7 @@ impl Files {
         let newest = revocations.newest.borrow().clone();
         let Some(path) = self.paths.kept.as_ref().filter(|_| newest != self.kept) else { return };
         let text: String = newest.0.iter().map(|list| pem(&list.der)).collect();
-        if let Err(error) = replace(path, text.as_bytes()) {
+        if let Err(error) = replace_file(path, text.as_bytes(), FileAccess::Public) {
             let path = path.display();
             tracing::warn!(
                 "cannot write {path}: {error}; after a restart this node must get the revocation \
@@ -154,22 +150,6 @@ pub(crate) fn lists_in(bytes: &[u8]) -> Result<Vec<Vec<u8>>, RevocationError> {
 }
 
 pub(crate) fn pem(der: &[u8]) -> String {
-    let text = STANDARD.encode(der);
-    let mut pem = "-----BEGIN X509 CRL-----\n".to_owned();
-    let mut rest = text.as_str();
-    while !rest.is_empty() {
-        let (line, next) = rest.split_at(rest.len().min(PEM_LINE));
-        pem.extend([line, "\n"]);
-        rest = next;
-    }
-    pem + "-----END X509 CRL-----\n"
-}
-
-/// Replaces a file atomically: after a crash, either the old or the new content is there.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(new, path)
+    let lines = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    pem::encode_config(&Pem::new("X509 CRL", der), lines)
 }
