@@ -6,12 +6,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use strum::{IntoStaticStr, VariantArray};
 
 use crate::limits::REFUSAL_LOG_INTERVAL;
 use crate::link::lane::Lane;
 
-/// Why a connection was refused, in either direction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
+/// Why a connection was refused, in either direction. The status and the metrics show its name.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    thiserror::Error,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Refusal {
     /// The client sent no certificate.
     #[error("it presented no certificate")]
@@ -42,6 +56,7 @@ pub enum Refusal {
     Handshake,
     /// The first message after the handshake was invalid.
     #[error("its first message was invalid")]
+    #[strum(serialize = "preface")]
     StreamHeader,
     /// The handshake was not completed in time.
     #[error("the handshake was not completed in time")]
@@ -68,25 +83,6 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// All reasons.
-    pub const ALL: [Self; 15] = [
-        Self::NoCertificate,
-        Self::OtherAuthority,
-        Self::OutsideValidity,
-        Self::OtherCluster,
-        Self::NotANode,
-        Self::UnknownName,
-        Self::OtherName,
-        Self::Handshake,
-        Self::StreamHeader,
-        Self::Slow,
-        Self::Busy,
-        Self::TooManyStrangers,
-        Self::NotAnOperator,
-        Self::Revoked,
-        Self::NameInUse,
-    ];
-
     /// The explanation for an operator whose certificate is refused.
     pub(crate) fn operator_message(self) -> &'static str {
         match self {
@@ -111,8 +107,8 @@ impl Refusal {
 /// Counters since the start of the endpoint. `N` is atomic while the endpoint counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counters<N = u64> {
-    /// Refused connections by reason, in the order of [`Refusal::ALL`].
-    pub refused: [N; Refusal::ALL.len()],
+    /// Refused connections by reason, in the order of the variants.
+    pub refused: [N; Refusal::VARIANTS.len()],
     /// Handshakes that required address validation (QUIC Retry).
     pub retries: N,
     /// Datagrams received.
@@ -184,7 +180,7 @@ pub(crate) type Meters = Counters<AtomicU64>;
 
 /// When each reason for a refusal was last logged.
 #[derive(Debug, Default)]
-pub(crate) struct RefusalLog(Mutex<[Option<Instant>; Refusal::ALL.len()]>);
+pub(crate) struct RefusalLog(Mutex<[Option<Instant>; Refusal::VARIANTS.len()]>);
 
 impl RefusalLog {
     /// Logs a refusal, unless one with the same reason was logged recently.

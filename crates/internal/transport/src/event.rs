@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quinn::{ConnectionError, VarInt};
+use strum::VariantArray;
 
 use crate::link::lane::Lane;
 use crate::name::NodeName;
@@ -98,7 +99,7 @@ pub enum FrameViolation {
 }
 
 /// Why a connection is closed, as an error code on the wire. Never change existing codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, VariantArray)]
 pub(crate) enum Close {
     /// Also the code of a dropped connection, when an attempt is no longer needed.
     Abandoned,
@@ -114,25 +115,12 @@ pub(crate) enum Close {
 }
 
 impl Close {
-    const ALL: [Self; 10] = [
-        Self::Abandoned,
-        Self::Stopped,
-        Self::Superseded,
-        Self::Refused,
-        Self::Violation,
-        Self::Disconnected,
-        Self::Removed,
-        Self::Aged,
-        Self::Busy,
-        Self::NameInUse,
-    ];
-
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(self as u32)
     }
 
     pub(crate) fn of(code: VarInt) -> Option<Self> {
-        Self::ALL.into_iter().find(|close| close.code() == code)
+        Self::VARIANTS.iter().copied().find(|close| close.code() == code)
     }
 }
 

@@ -175,8 +175,12 @@ fn list(items: &[impl Display]) -> String {
     format!("[{}]", items.join(", "))
 }
 
-/// Spells a variant as the configuration does: `EndOldest` becomes `"end-oldest"`.
 fn choice(variant: impl Debug) -> String {
+    text(word(variant))
+}
+
+/// Spells a variant as the configuration does: `EndOldest` becomes `end-oldest`.
+pub(super) fn word(variant: impl Debug) -> String {
     let mut word = String::new();
     for letter in format!("{variant:?}").chars() {
         if letter.is_ascii_uppercase() && !word.is_empty() {
@@ -184,5 +188,5 @@ fn choice(variant: impl Debug) -> String {
         }
         word.push(letter.to_ascii_lowercase());
     }
-    text(word)
+    word
 }

@@ -79,7 +79,8 @@ impl RespSection {
 
 /// `resp.maxmemory_policy`, with the names that Redis has for it.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, strum::Display)]
+#[strum(serialize_all = "kebab-case")]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum MaxmemoryPolicy {
@@ -87,15 +88,6 @@ pub enum MaxmemoryPolicy {
     Noeviction,
     /// Keys with an expiry are evicted, the least recently used first.
     VolatileLru,
-}
-
-impl fmt::Display for MaxmemoryPolicy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Noeviction => "noeviction",
-            Self::VolatileLru => "volatile-lru",
-        })
-    }
 }
 
 /// Where the Redis port listens. Only this machine can reach it.

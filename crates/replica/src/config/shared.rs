@@ -7,7 +7,8 @@ use humantime_serde::re::humantime::format_duration;
 use protocol::Copies;
 use sha2::{Digest as _, Sha256};
 
-use super::{AtMax, Config, Program, WithoutAllLogs, WithoutMajority};
+use super::effective::word;
+use super::{Config, Program};
 
 /// The leader applies these two for all members.
 pub(crate) const VOTERS: &str = "cluster.voters";
@@ -32,14 +33,10 @@ impl Config {
     /// The values by key. Releases compare these texts, so their spelling must not change.
     pub(crate) fn shared_settings(&self) -> BTreeMap<String, String> {
         let Self { cluster, replication, session, persistence, resp, .. } = self;
-        let without_majority = match cluster.without_majority {
-            WithoutMajority::Serve => "serve",
-            WithoutMajority::Refuse => "refuse",
-        };
         let mut settings = vec![
             (VOTERS, cluster.voters.to_string()),
             (RETURN_WITHIN, duration(cluster.return_within)),
-            ("cluster.without_majority", without_majority.to_owned()),
+            ("cluster.without_majority", word(cluster.without_majority)),
             (WITHDRAW_WHEN_SPLIT, cluster.withdraw_when_split.to_string()),
             ("replication.ack_required", replication.ack_required.to_string()),
             ("session.idle_timeout", duration(session.idle_timeout)),
@@ -64,18 +61,10 @@ impl Config {
             }
         }
         if session.max_per_user.is_some() {
-            let at_max = match session.at_max {
-                AtMax::EndOldest => "end-oldest",
-                AtMax::Refuse => "refuse",
-            };
-            settings.push(("session.at_max", at_max.to_owned()));
+            settings.push(("session.at_max", word(session.at_max)));
         }
         if persistence.dir.is_some() {
-            let without_all_logs = match persistence.without_all_logs {
-                WithoutAllLogs::SetAside => "set-aside",
-                WithoutAllLogs::Restore => "restore",
-            };
-            settings.push(("persistence.without_all_logs", without_all_logs.to_owned()));
+            settings.push(("persistence.without_all_logs", word(persistence.without_all_logs)));
             settings.push(("persistence.max_age", duration(persistence.max_age)));
         }
         if resp.listen.is_some() {

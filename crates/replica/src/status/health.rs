@@ -10,7 +10,8 @@ use crate::replica::Replica;
 use crate::status::risks::{Risk, RiskKind, find_risks};
 
 /// Health of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 #[non_exhaustive]
 pub enum Health {
     /// The node cannot serve every session yet.
@@ -81,17 +82,6 @@ impl Health {
             | UnavailableReason::SkewedTimestamps
             | UnavailableReason::UnprovenLogouts
             | UnavailableReason::FailingDisk => Self::Starting { reason: cause.to_string() },
-        }
-    }
-
-    /// The state without its reason.
-    pub(crate) const fn state(&self) -> &'static str {
-        match self {
-            Self::Starting { .. } => "starting",
-            Self::Unhealthy { .. } => "unhealthy",
-            Self::Ready => "ready",
-            Self::Degraded { .. } => "degraded",
-            Self::Draining => "draining",
         }
     }
 }

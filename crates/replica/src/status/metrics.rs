@@ -4,6 +4,8 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use strum::VariantArray as _;
+
 use self::Values::{By, ByTwo, Durations, One};
 use crate::cluster::ends::EndCounts;
 use crate::cluster::histogram::HistogramSnapshot;
@@ -59,10 +61,8 @@ const METRICS: &[Metric] = &[
          `GET /health` gives the cause and the remedy.",
         By("kind", |status| {
             let has = |kind| status.risks.iter().any(|risk| risk.kind == kind);
-            RiskKind::WHILE_RUNNING
-                .iter()
-                .map(|kind| (kind.label(), f64::from(has(*kind))))
-                .collect()
+            let kinds = RiskKind::VARIANTS.iter().filter(|kind| !kind.concerns_stop());
+            kinds.map(|kind| (kind.label(), f64::from(has(*kind)))).collect()
         }),
     ),
     gauge(

@@ -246,7 +246,7 @@ impl Replica {
             cluster: self.shared.config.cluster().name.to_string(),
             incarnation: driver.own_incarnation().map_or(0, |incarnation| incarnation.0),
             health: health.to_string(),
-            state: health.state(),
+            state: health.into(),
             peers: peers(driver),
             sessions,
             signed_in,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use strum::VariantArray as _;
 use transport::{Counters, Lane, LaneCounters, Refusal};
 
 /// Network counters of this node since its start.
@@ -62,10 +63,10 @@ pub struct LaneStatus {
 
 impl NetworkStatus {
     pub(crate) fn of(counters: &Counters) -> Self {
-        let count = |reason: &Refusal| (name(*reason), counters.refused(*reason));
-        let lane = |lane: &Lane| (lane_name(*lane), LaneStatus::of(counters.lane(*lane)));
+        let count = |reason: &Refusal| (reason.into(), counters.refused(*reason));
+        let lane = |lane: &Lane| (lane.into(), LaneStatus::of(counters.lane(*lane)));
         Self {
-            refused: Refusal::ALL.iter().map(count).collect(),
+            refused: Refusal::VARIANTS.iter().map(count).collect(),
             retries: counters.retries,
             datagrams: counters.datagrams,
             datagrams_stray: counters.datagrams_stray,
@@ -93,33 +94,5 @@ impl LaneStatus {
             frames_received: counters.frames_in,
             bytes_received: counters.bytes_in,
         }
-    }
-}
-
-const fn lane_name(lane: Lane) -> &'static str {
-    match lane {
-        Lane::Control => "control",
-        Lane::Live => "live",
-        Lane::Bulk => "bulk",
-    }
-}
-
-const fn name(reason: Refusal) -> &'static str {
-    match reason {
-        Refusal::NoCertificate => "no_certificate",
-        Refusal::OtherAuthority => "other_authority",
-        Refusal::OutsideValidity => "outside_validity",
-        Refusal::OtherCluster => "other_cluster",
-        Refusal::NotANode => "not_a_node",
-        Refusal::UnknownName => "unknown_name",
-        Refusal::OtherName => "other_name",
-        Refusal::Handshake => "handshake",
-        Refusal::StreamHeader => "preface",
-        Refusal::Slow => "slow",
-        Refusal::Busy => "busy",
-        Refusal::TooManyStrangers => "too_many_strangers",
-        Refusal::NotAnOperator => "not_an_operator",
-        Refusal::Revoked => "revoked",
-        Refusal::NameInUse => "name_in_use",
     }
 }

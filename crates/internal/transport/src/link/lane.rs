@@ -12,7 +12,8 @@ use crate::limits::READ_CHUNK_BYTES;
 use crate::link::inbox::LaneInbox;
 
 /// The priority of a frame. Order is guaranteed within a lane, not between lanes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Lane {
     /// Small and urgent frames: heartbeats, membership. Has a connection of its own.
     Control,

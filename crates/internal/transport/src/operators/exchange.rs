@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use quinn::{ConnectionError, ReadError, RecvStream, SendStream, VarInt, WriteError};
+use strum::VariantArray;
 use thiserror::Error;
 
 use crate::frame::{self, Decoder};
@@ -13,7 +14,7 @@ use crate::limits::{OPERATOR_ANSWER_BYTES_MAX, OPERATOR_REQUEST_BYTES_MAX, READ_
 
 /// Why a node does not answer an operator request. Each message names the problem and the
 /// remedy.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, VariantArray)]
 pub enum RequestRejection {
     /// The embedding program does not accept requests.
     #[error(
@@ -49,18 +50,6 @@ pub enum RequestRejection {
 }
 
 impl RequestRejection {
-    const ALL: [Self; 9] = [
-        Self::NoHandler,
-        Self::Dropped,
-        Self::Busy,
-        Self::TooLong,
-        Self::Malformed,
-        Self::AnswerTooLong,
-        Self::Late,
-        Self::Stopping,
-        Self::Interrupted,
-    ];
-
     /// The error code on the wire. Never change existing codes. 0 is the code of a dropped stream.
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(1 + self as u32)
@@ -68,7 +57,7 @@ impl RequestRejection {
 
     /// The rejection with this error code on the wire.
     pub fn of(code: VarInt) -> Option<Self> {
-        Self::ALL.into_iter().find(|why| why.code() == code)
+        Self::VARIANTS.iter().copied().find(|why| why.code() == code)
     }
 }
 
@@ -134,7 +123,7 @@ mod tests {
 
     #[test]
     fn every_reason_has_a_code_of_its_own_and_0_is_none() {
-        for why in RequestRejection::ALL {
+        for &why in RequestRejection::VARIANTS {
             assert_eq!(RequestRejection::of(why.code()), Some(why));
         }
         assert_eq!(RequestRejection::of(VarInt::from_u32(0)), None);

@@ -41,42 +41,27 @@ impl TlsPaths {
 }
 
 /// One of the files in [`TlsPaths`]. `Display` prints the expected content.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display)]
 pub enum TlsFile {
     /// [`TlsPaths::ca`].
+    #[strum(to_string = "CA certificate")]
     Ca,
     /// [`TlsPaths::cert`].
+    #[strum(to_string = "certificate")]
     Cert,
     /// [`TlsPaths::key`].
+    #[strum(to_string = "private key")]
     Key,
 }
 
-impl fmt::Display for TlsFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Ca => "CA certificate",
-            Self::Cert => "certificate",
-            Self::Key => "private key",
-        })
-    }
-}
-
 /// The kind of a certificate's holder. `Display` prints the subcommand of `cert` that issues it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "snake_case")]
 pub enum Holder {
     /// A node.
     Node,
     /// An operator.
     Operator,
-}
-
-impl fmt::Display for Holder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Node => "node",
-            Self::Operator => "operator",
-        })
-    }
 }
 
 /// Why the files are not a valid identity. Each message names the file, the problem and the remedy.

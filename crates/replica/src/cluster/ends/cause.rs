@@ -4,9 +4,13 @@ use protocol::{EndOrigin, SessionEnd};
 use serde::{Deserialize, Serialize};
 use session::reserved::{EXPIRES_AT, REFRESH_TOKEN, STORE_EXPIRY};
 use session::{EndReason, SKEW_MS_MAX, Session, Time};
+use strum::{IntoStaticStr, VariantArray};
 
 /// What has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EndKind {
     SignedIn,
@@ -18,7 +22,20 @@ pub(crate) enum EndKind {
 
 /// Why it has ended. If nodes name different causes for one end, the earlier variant holds: what a
 /// person did comes before what happened by itself, and the exact cause before the vague one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    IntoStaticStr,
+    VariantArray,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EndCause {
     Logout,
@@ -38,9 +55,6 @@ pub(crate) enum EndCause {
 }
 
 impl EndKind {
-    pub(super) const ALL: [Self; 4] =
-        [Self::SignedIn, Self::Anonymous, Self::RefreshToken, Self::Key];
-
     pub(super) fn of(session: &Session) -> Self {
         if session.header.is_record() {
             Self::Key
@@ -50,15 +64,6 @@ impl EndKind {
             Self::RefreshToken
         } else {
             Self::SignedIn
-        }
-    }
-
-    pub(super) const fn label(self) -> &'static str {
-        match self {
-            Self::SignedIn => "signed_in",
-            Self::Anonymous => "anonymous",
-            Self::RefreshToken => "refresh_token",
-            Self::Key => "key",
         }
     }
 
@@ -89,8 +94,6 @@ impl EndKind {
 }
 
 impl EndCause {
-    pub(super) const COUNT: usize = Self::IdleTimeout as usize + 1;
-
     /// The cause, and when it took effect. `None` if the Redis port has only tidied up.
     pub(super) fn of(kind: EndKind, end: &SessionEnd) -> Option<(Self, Time)> {
         match kind {
@@ -145,24 +148,6 @@ impl EndCause {
             None | Some(EndReason::Expired) => (Self::Deleted, end.session.version.newest().time()),
             Some(EndReason::Forced | EndReason::MaxSessions | EndReason::Conflict) => return None,
         })
-    }
-
-    pub(super) const fn label(self) -> &'static str {
-        match self {
-            Self::Logout => "logout",
-            Self::TokenReuse => "token_reuse",
-            Self::Operator => "operator",
-            Self::Application => "application",
-            Self::Forced => "forced",
-            Self::Deleted => "deleted",
-            Self::Replaced => "replaced",
-            Self::DeviceLimit => "device_limit",
-            Self::Evicted => "evicted",
-            Self::Conflict => "conflict",
-            Self::Expired => "expired",
-            Self::MaximumAge => "maximum_age",
-            Self::IdleTimeout => "idle_timeout",
-        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use protocol::{EndOrigin, Node, SessionEnd, Store};
 use session::reserved::RECORD_IDENTITY;
 use session::{EndReason, Population, Session, SessionKey, Time, Tombstone, UserName};
+use strum::VariantArray as _;
 
 pub(crate) use self::cause::{EndCause, EndKind, store_expiry};
 use crate::limits::{ENDS_BYTES_MAX, ENDS_KEPT_MAX, KEY_ID_BYTES_MIN, SHARDS};
@@ -27,7 +28,7 @@ pub(crate) type EndCounts = BTreeMap<&'static str, BTreeMap<&'static str, u64>>;
 /// The ends of one shard since the start of this process.
 #[derive(Default)]
 pub(crate) struct EndHistory {
-    counts: [[u64; EndCause::COUNT]; EndKind::ALL.len()],
+    counts: [[u64; EndCause::VARIANTS.len()]; EndKind::VARIANTS.len()],
     /// Sessions and refresh tokens. Anonymous sessions are left out: crawlers would push all others
     /// out.
     of_users: LatestEnds,
@@ -120,10 +121,10 @@ impl EndHistory {
 
     /// Adds the counts of this shard, also those that are 0.
     pub(crate) fn add_counts_to(&self, sums: &mut EndCounts) {
-        for kind in EndKind::ALL {
-            let sums = sums.entry(kind.label()).or_default();
+        for &kind in EndKind::VARIANTS {
+            let sums = sums.entry(kind.into()).or_default();
             for cause in kind.causes() {
-                *sums.entry(cause.label()).or_default() +=
+                *sums.entry(cause.into()).or_default() +=
                     self.counts[kind as usize][*cause as usize];
             }
         }

@@ -13,6 +13,7 @@ mod tests;
 mod troubleshooting_tests;
 
 use serde::Serialize;
+use strum::{IntoStaticStr, VariantArray};
 
 pub(crate) use find::{differing_settings, find_risks};
 pub(crate) use gather::watch_risks;
@@ -29,7 +30,11 @@ pub struct Risk {
 }
 
 /// The kind of a [`Risk`]. Its JSON is its [`label`](Self::label).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, IntoStaticStr, VariantArray,
+)]
+#[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 #[non_exhaustive]
 pub enum RiskKind {
     /// The certificate of this node has a problem.
@@ -71,57 +76,13 @@ pub enum RiskKind {
 }
 
 impl RiskKind {
-    /// The kinds that hold while the node runs. The others concern only its stop.
-    pub(crate) const WHILE_RUNNING: &[Self] = &[
-        Self::Certificate,
-        Self::Persistence,
-        Self::NoQuorum,
-        Self::Seeds,
-        Self::MemoryFull,
-        Self::UsersEvicted,
-        Self::CopiesWithoutRoom,
-        Self::TooSmall,
-        Self::FewCopies,
-        Self::MissingNodes,
-        Self::UnevenZones,
-        Self::SettingsDiffer,
-        Self::RedisMove,
-        Self::Unavailable,
-        Self::Withdrawn,
-    ];
-
     /// Its name in the status and in the metric.
     #[must_use]
-    pub const fn label(self) -> &'static str {
-        match self {
-            Self::Certificate => "certificate",
-            Self::Persistence => "persistence",
-            Self::NoQuorum => "no_quorum",
-            Self::Seeds => "seeds",
-            Self::MemoryFull => "memory_full",
-            Self::UsersEvicted => "users_evicted",
-            Self::CopiesWithoutRoom => "copies_without_room",
-            Self::TooSmall => "too_small",
-            Self::FewCopies => "few_copies",
-            Self::MissingNodes => "missing_nodes",
-            Self::UnevenZones => "uneven_zones",
-            Self::SettingsDiffer => "settings_differ",
-            Self::RedisMove => "redis_move",
-            Self::Unavailable => "unavailable",
-            Self::LastCopy => "last_copy",
-            Self::NoRoom => "no_room",
-            Self::Unsettled => "unsettled",
-            Self::Withdrawn => "withdrawn",
-        }
+    pub fn label(self) -> &'static str {
+        self.into()
     }
 
     pub(crate) fn concerns_stop(self) -> bool {
-        !Self::WHILE_RUNNING.contains(&self)
-    }
-}
-
-impl Serialize for RiskKind {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.label())
+        matches!(self, Self::LastCopy | Self::NoRoom | Self::Unsettled)
     }
 }

@@ -1,6 +1,7 @@
 //! The troubleshooting page has the words of every risk.
 
 use protocol::{Copies, MemoryUse, UnavailableReason};
+use strum::VariantArray as _;
 use transport::CertificateProblem;
 
 use super::RiskKind;
@@ -82,8 +83,7 @@ fn troubled_clusters() -> Vec<Facts> {
 #[test]
 fn every_risk_has_a_row() {
     let quotes = quotes();
-    let of_a_stop = [RiskKind::LastCopy, RiskKind::NoRoom, RiskKind::Unsettled];
-    for kind in RiskKind::WHILE_RUNNING.iter().chain(&of_a_stop) {
+    for kind in RiskKind::VARIANTS {
         assert!(
             quotes.iter().any(|(label, _)| *label == kind.label()),
             "add a row for `{}` to \"Risks\" in docs/operate/troubleshooting.md",
