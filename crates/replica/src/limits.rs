@@ -122,6 +122,10 @@ pub(crate) const ROTATION_MS: u64 = 60_000;
 /// renewals. An owner that takes longer probably hangs, and any owner will do.
 pub(crate) const FIRST_OWNER_WAIT: Duration = Duration::from_secs(1);
 
+/// How long a request lets a parallel one of its browser finish, before it ends that one's session.
+/// The other request has up to five round trips of 100 ms left.
+pub(crate) const RIVAL_WAIT: Duration = Duration::from_millis(500);
+
 /// How long the session of a superseded sign-in stays. The later sign-in needs a few round trips to
 /// find it, and fails without it. A surplus of devices ends only after a longer time.
 pub(crate) const SUPERSEDED_WAIT: Duration = Duration::from_secs(2);
@@ -131,8 +135,11 @@ pub(crate) const SUPERSEDED_WAIT: Duration = Duration::from_secs(2);
 #[cfg(feature = "axum")]
 pub(crate) const REPEAT_MS: u64 = 3_000;
 
-/// How long each such answer is held back. The new id has time to arrive, and a browser that has
-/// lost it stays below its limit of 20 redirects.
+/// How often one request is repeated, on whichever nodes. Browsers give up after 20 redirects.
+#[cfg(feature = "axum")]
+pub(crate) const REPEATS_MAX: usize = 3;
+
+/// How long each such answer is held back, so that the new id has time to arrive.
 #[cfg(feature = "axum")]
 pub(crate) const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 

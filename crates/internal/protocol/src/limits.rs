@@ -222,6 +222,10 @@ pub const RANGE_PAGE_SESSIONS_MAX: usize = BATCH_DELTAS_MAX;
 /// acknowledgements, in milliseconds. The end of a replaced session may arrive that much later.
 pub const USER_LIMIT_GRACE_MS: u64 = 5_000;
 
+/// Two sign-ins of one user with one kind of browser within this time are a double click, in
+/// milliseconds. Nobody types a password on a second device that fast.
+pub const DOUBLE_CLICK_MS: u64 = 3_000;
+
 /// Sessions and tombstones that the sweep examines in one tick.
 pub const SWEEP_PER_TICK_MAX: usize = 512;
 

@@ -6,13 +6,14 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 12] = [
+pub const READ_ONLY: [&str; 13] = [
     LABEL,
     NAMESPACE,
     EXAMPLE,
     OVERFLOW,
     RENEWED,
     MADE_FROM,
+    BROWSER,
     SIGNED_IN,
     PERSISTENT,
     STARTED_BY,
@@ -41,6 +42,10 @@ pub const RENEWED: &str = "replica.renewed";
 /// The keys of the session and the refresh token that the client had when it signed in. The new
 /// refresh token has them too.
 pub const MADE_FROM: &str = "replica.made-from";
+
+/// A digest of the `User-Agent`, in the session of a sign-in that was made from nothing. Only a limit
+/// of devices needs it.
+pub const BROWSER: &str = "replica.browser";
 
 /// When the user signed in: milliseconds since 1970 in eight bytes, big-endian. A refresh token has
 /// it too. The first session of a login without a refresh token needs none.

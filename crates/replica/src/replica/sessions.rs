@@ -165,6 +165,11 @@ impl Replica {
         Ok(self.with_namespace(self.repository.application.namespace.of_tenant(name)?))
     }
 
+    #[cfg(feature = "axum")]
+    pub(crate) fn is_tenant(&self) -> bool {
+        self.repository.namespace != self.repository.application.namespace
+    }
+
     /// A handle that keeps nothing in the node.
     pub(crate) fn with_namespace(&self, namespace: Namespace) -> Self {
         Self::of_namespace(self.shared.clone(), self.repository.application.clone(), namespace)

@@ -253,9 +253,10 @@ impl Session {
             return Ok(());
         }
         let loaded = self.reload().await.map_err(|failure| Failure::unavailable(failure.cause))?;
-        // If it has ended, the commit reports that.
-        let Loaded::Session { data, .. } = loaded else { return Ok(()) };
         let mut working = self.working();
+        // The commit reports that.
+        working.found.has_ended = matches!(loaded, Loaded::Ended(_));
+        let Loaded::Session { data, .. } = loaded else { return Ok(()) };
         if data.version == working.found.context || working.plan.step != SessionAction::Renew {
             return Ok(());
         }

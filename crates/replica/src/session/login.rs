@@ -4,7 +4,7 @@
 use std::pin::pin;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{AckReport, CommitReceipt, UserSession};
+use protocol::{AckReport, CommitReceipt, Copies, UserSession};
 use session::reserved::ENDED_BY;
 use session::{
     AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Timestamp,
@@ -13,7 +13,7 @@ use session::{
 
 use crate::cluster::driver::{Creation, millis};
 use crate::error::CommitError;
-use crate::limits::{FIRST_OWNER_WAIT, ROTATION_MS};
+use crate::limits::{FIRST_OWNER_WAIT, RIVAL_WAIT, ROTATION_MS};
 use crate::session::Session;
 use crate::session::commit::RunningCommit;
 use crate::session::failure::Failure;
@@ -62,7 +62,13 @@ impl Session {
         let replaced = self.repository().replace_session(new).await;
         let Created { id, key, header, receipt } = match replaced {
             Ok(created) => created,
-            Err(failure) => return Err(commit.fail(failure)),
+            Err(failure) => {
+                let failure = commit.fail(failure);
+                if new.step.signs_out() {
+                    Box::pin(self.spare_winner(new, &failure.error)).await;
+                }
+                return Err(failure);
+            }
         };
         commit.succeed(receipt.report);
         self.working().note_creation(&new.step, key, id, header, receipt.version);
@@ -73,6 +79,21 @@ impl Session {
         };
         self.create_refresh_token(new).await;
         Ok(worst_report(receipt.report, others_ended?))
+    }
+
+    /// A sign-in has failed, and the sign-out before it is still planned. That must neither fail the
+    /// parallel request that has won, nor delete the cookies of its sign-in.
+    async fn spare_winner(&self, new: &NewSession, error: &CommitError) {
+        let repository = self.repository();
+        let mut has_new_login = *error == SUPERSEDED;
+        if let (CommitError::Refused(EditError::Changed(_)), Some(old)) = (error, &new.old) {
+            tokio::time::sleep(RIVAL_WAIT).await;
+            let successors = repository.successors_of(old, new, |_| true).await;
+            has_new_login = successors.is_some_and(|all| all.iter().any(|it| !it.is_renewal()));
+        }
+        if has_new_login {
+            self.working().plan.finish_step();
+        }
     }
 }
 
@@ -85,7 +106,7 @@ impl Repository {
             return Err(CommitError::Gone(Some(EndReason::Rotated)).into());
         }
         if let Some(old) = &new.old {
-            self.check_old_session(old, &new.step).await?;
+            self.check_old_session(old).await?;
         }
         let id = new.promised_id.clone().unwrap_or_else(|| self.generate_id(new.user.as_ref()));
         let key = id.key();
@@ -105,8 +126,9 @@ impl Repository {
 
         let own = Own { key, version: &receipt.version, created: header.created };
         if let Some(successor) = successor {
+            let mut rivals = self.parallel_sign_ins(new, &new.replaced_keys, &own).await;
+            rivals.retain(|rival| rival.key != successor.key);
             self.end_successor(successor).await;
-            let rivals = self.parallel_sign_ins(new, &new.replaced_keys, &own).await;
             self.keep_latest(rivals, &own).await?;
         }
         if let Some(old) = &new.old {
@@ -194,12 +216,8 @@ impl Repository {
 
     /// Fails early if the end of `old` would fail. By then the new session may have displaced
     /// another device.
-    async fn check_old_session(
-        &self,
-        old: &OldSession,
-        step: &SessionAction,
-    ) -> Result<(), Failure> {
-        if old.conditions.is_empty() && *step != SessionAction::Renew {
+    async fn check_old_session(&self, old: &OldSession) -> Result<(), Failure> {
+        if old.conditions.is_empty() && !old.has_ended {
             return Ok(());
         }
         if !old.is_available {
@@ -225,7 +243,7 @@ impl Repository {
         new: &NewSession,
         own: &Own<'_>,
     ) -> Result<AckReport, Failure> {
-        let failure = match self.end_old_session(old, &new.step).await {
+        let failure = match self.end_old_session(old, new, own).await {
             Ok(Some(report)) => {
                 // Each owner may have ended its own copy for another sign-in.
                 if old.conditions.is_empty() && self.driver.owns(old.key) {
@@ -260,31 +278,57 @@ impl Repository {
         Err(failure)
     }
 
-    /// `None` if it has already ended. The first owner decides between renewals, and on conditions.
-    /// A plain sign-in does not wait for it, because parallel ones all succeed.
+    /// `None` if another request has ended it. The first owner decides between renewals, and on
+    /// conditions. A plain sign-in does not wait for it, because parallel ones all succeed.
     async fn end_old_session(
         &self,
         old: &OldSession,
-        step: &SessionAction,
+        new: &NewSession,
+        own: &Own<'_>,
     ) -> Result<Option<AckReport>, Failure> {
         let end =
             |conditions| self.end_if(old.key, old.context.clone(), EndReason::Rotated, conditions);
-        if !old.conditions.is_empty() || *step != SessionAction::Renew {
-            return end(old.conditions.clone()).await;
+        let answer = if old.conditions.is_empty() && new.step == SessionAction::Renew {
+            // No session stores this name, so the condition only chooses the executor.
+            let name = AttributeName::from_static(ENDED_BY);
+            let always = Edit::CompareAndSet { name, value: Vec::new().into(), expected: None };
+            let mut at_first_owner = pin!(end(vec![always]));
+            match tokio::time::timeout(FIRST_OWNER_WAIT, &mut at_first_owner).await {
+                Ok(Err(failure)) if failure.error != CommitError::Unknown => end(Vec::new()).await,
+                Ok(answer) => answer,
+                Err(_) => match end(Vec::new()).await? {
+                    // The end that has come first may be that of this request.
+                    None => at_first_owner.await,
+                    ended => Ok(ended),
+                },
+            }
+        } else {
+            end(old.conditions.clone()).await
+        };
+        if !matches!(answer, Err(Failure { error: CommitError::Unknown, .. })) {
+            return answer;
         }
-        // No session stores this name, so the condition only chooses the executor.
-        let name = AttributeName::from_static(ENDED_BY);
-        let always = Edit::CompareAndSet { name, value: Vec::new().into(), expected: None };
-        let mut at_first_owner = pin!(end(vec![always]));
-        match tokio::time::timeout(FIRST_OWNER_WAIT, &mut at_first_owner).await {
-            Ok(Ok(ended)) => Ok(ended),
-            Ok(Err(_)) => end(Vec::new()).await,
-            Err(_) => match end(Vec::new()).await? {
-                // The end that has come first may be that of this request.
-                None => at_first_owner.await,
-                ended => Ok(ended),
-            },
+        if let Some(report) = end(old.conditions.clone()).await? {
+            return Ok(Some(report));
         }
+        // The executor may have ended the session for this request before it crashed. A condition
+        // holds only once, so then no other request may have a successor.
+        let rivals = self.successors_of(old, new, |other| other.key != own.key).await;
+        let has_won = rivals.is_some_and(|rivals| rivals.is_empty() || old.conditions.is_empty());
+        Ok(has_won.then_some(AckReport { asked: 1, got: 0 }))
+    }
+
+    /// The sessions of the new user that were made from `old` and `may_be` meant. `None` unless
+    /// `old` is known to be replaced: after a logout, nothing may continue it.
+    async fn successors_of(
+        &self,
+        old: &OldSession,
+        new: &NewSession,
+        may_be: impl Fn(&UserSession) -> bool,
+    ) -> Option<Vec<Successor>> {
+        self.driver.tombstone(old.key).await.filter(|end| end.reason == EndReason::Rotated)?;
+        let Some(user) = &new.user else { return Some(Vec::new()) };
+        self.find_successors(user.key(), &[old.key], may_be).await.ok()
     }
 
     /// For a sign-in: the other sessions of its user that were just made from the `replaced` keys.
@@ -297,8 +341,16 @@ impl Repository {
         let SessionAction::SignIn { user, .. } = &new.step else { return Vec::new() };
         let earliest = own.created.hlc.time().minus(ROTATION_MS);
         let is_rival = |other: &UserSession| other.key != own.key && other.last_access >= earliest;
+        let find = || self.find_successors(user.key(), replaced, is_rival);
         // Without the list, the user has one session more until it expires.
-        self.find_successors(user.key(), replaced, is_rival).await.unwrap_or_default()
+        let rivals = find().await.unwrap_or_default();
+        if rivals.is_empty() || self.config.replication().copies == Copies::All {
+            return rivals;
+        }
+        // A node without a copy saves the round trip for this list, and hands its id out. That
+        // response must leave while the id is valid, and before the response that replaces it.
+        tokio::time::sleep(RIVAL_WAIT).await;
+        find().await.unwrap_or(rivals)
     }
 
     /// The latest of parallel sign-ins ends the others. They fail, so that their cookies cannot

@@ -210,6 +210,19 @@ mod tests {
         );
     }
 
+    #[tokio::test]
+    async fn a_node_keeps_nothing_for_the_names_of_tenants() {
+        let node = crate::Replica::local().await.unwrap();
+        for number in 0..100 {
+            let tenant = node.tenant(&format!("host{number}.example")).unwrap();
+            assert_eq!(tenant.sessions_of("7").await.unwrap(), []);
+            let repository = Arc::downgrade(&tenant.repository);
+            drop(tenant);
+            assert_eq!(repository.strong_count(), 0);
+        }
+        assert_eq!(node.shared.applications.0.lock().len(), 1);
+    }
+
     #[test]
     fn bound_user_bytes_max() {
         for namespace in [Namespace::default(), Namespace("n".repeat(NAME_BYTES_MAX))] {

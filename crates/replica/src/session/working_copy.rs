@@ -74,6 +74,8 @@ pub(super) struct Options {
     pub(super) requested_at: Option<Time>,
     /// Lower limit for both timeouts of a new session, for adapters.
     pub(super) lifetime_ms_min: u64,
+    /// The value of [`BROWSER`](session::reserved::BROWSER) for a sign-in.
+    pub(super) browser: Option<[u8; 8]>,
 }
 
 /// What a request knows about the forms of its browser.
@@ -105,6 +107,7 @@ impl WorkingCopy {
                 defers_use: false,
                 requested_at: None,
                 lifetime_ms_min: 0,
+                browser: None,
             },
             refresh_cookie: RefreshCookie::default(),
             #[cfg(feature = "axum")]

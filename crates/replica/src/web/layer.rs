@@ -86,8 +86,9 @@ use crate::replica::Replica;
 /// The request gets 410, unless it accepts `text/html`, makes or checks a CSRF token, or is refused
 /// anyway. So a visitor can use the login page again if the response to a login was lost.
 ///
-/// For the first three seconds, [`Error::NotSignedIn`] becomes a redirect to the same URL, so the
-/// browser repeats the request with its new cookies. A handler that takes `LoginSession` is exempt.
+/// For the first three seconds, [`Error::NotSignedIn`] becomes a redirect to the same URL with a
+/// trailing `&`, so the browser repeats the request with its new cookies. A handler that takes
+/// `LoginSession` is exempt.
 ///
 /// # Requests from other sites
 ///
@@ -119,6 +120,10 @@ pub struct SessionLayer {
 
 /// Names the tenant of a request.
 type ChooseTenant = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+
+/// Request extension: the name that a layer further out has chosen.
+#[derive(Clone)]
+struct Tenant(String);
 
 /// What a layer, its services and their requests share.
 #[derive(Clone)]
@@ -154,8 +159,8 @@ impl Settings {
     }
 
     /// The settings for one request. Nothing is cached, because visitors may choose the names.
-    fn for_tenant(&self, name: Option<String>) -> Result<Self, OpenError> {
-        let tenant = self.replica.tenant(&name.ok_or(OpenError::NoTenant)?)?;
+    fn for_tenant(&self, name: &str) -> Result<Self, OpenError> {
+        let tenant = self.replica.tenant(name)?;
         Ok(Self {
             on_error: self.on_error.clone(),
             session_header: self.session_header.clone(),
@@ -254,7 +259,8 @@ impl SessionLayer {
     /// response is [`OpenError::NoTenant`], HTTP 400, and no handler runs.
     ///
     /// A handler that takes a [`Replica`] gets that of its tenant. All tenants share one route
-    /// cookie. A nested layer needs the same call, or it serves the sessions without a tenant.
+    /// cookie. A layer further in serves the same tenant, also in another
+    /// [namespace](Replica::namespace), unless it names a tenant itself.
     #[must_use]
     pub fn per_tenant(
         mut self,
@@ -407,12 +413,18 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let mut for_tenant = None;
         if let Some(choose) = &self.settings.choose_tenant {
-            let (parts, body) = request.into_parts();
-            let chosen = self.settings.for_tenant(choose(&parts));
+            let (mut parts, body) = request.into_parts();
+            // The empty name is invalid.
+            let name = choose(&parts).unwrap_or_default();
+            parts.extensions.insert(Tenant(name));
             request = Request::from_parts(parts, body);
-            match chosen {
+        }
+        let mut for_tenant = None;
+        if let Some(Tenant(name)) = request.extensions().get()
+            && (self.settings.choose_tenant.is_some() || !self.settings.replica.is_tenant())
+        {
+            match self.settings.for_tenant(name) {
                 Ok(settings) => for_tenant = Some(Arc::new(settings)),
                 Err(error) => {
                     let refusal = Error::from(error).into_response();

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, VARY};
+use axum::http::header::{
+    ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, USER_AGENT, VARY,
+};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
@@ -55,6 +57,8 @@ struct Inner {
     cookies: Cookies,
     cookie_refusal: Option<CookieRefusal>,
     accept: Option<HeaderValue>,
+    /// Only that of a browser, and only if the devices of a user are limited.
+    user_agent: Option<HeaderValue>,
     initiator: Initiator,
     is_method_safe: bool,
     /// True if the request needs the approval of a `SameOriginLayer` to get its session.
@@ -85,11 +89,14 @@ impl RequestSession {
         let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
         let original = request.extensions().get().map(|OriginalUri(uri)| uri);
+        let limit = settings.replica.config().session().max_per_user;
+        let user_agent = limit.and_then(|_| headers.get(USER_AGENT));
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
             cookie_refusal: CookieRefusal::of(request, settings),
             accept: headers.get(ACCEPT).cloned(),
+            user_agent: user_agent.filter(|it| it.as_bytes().starts_with(b"Mozilla/")).cloned(),
             initiator: Initiator::of(request),
             is_method_safe: request.method().is_safe(),
             may_be_forged: settings.session_header.is_none() && origin::may_be_forged(request),
@@ -144,9 +151,12 @@ impl RequestSession {
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
     pub(super) async fn session(&self) -> Session {
-        let session = self.open().await.session().clone();
+        let opened = self.open().await;
+        if let Some(user_agent) = &self.0.user_agent {
+            opened.note_browser(user_agent.as_bytes());
+        }
         self.0.is_use.store(true, Ordering::Relaxed);
-        session
+        opened.session().clone()
     }
 
     async fn open(&self) -> &ClientSession {
@@ -238,7 +248,7 @@ impl RequestSession {
         } else if reply.has_signed_in && self.0.grpc.is_some() {
             response = grpc::end_at_failure(response, opened.session().clone());
         } else if opened.awaits_cookies() && self.lacks_user(&response) {
-            response = Box::pin(repeat::response(&self.0.uri)).await;
+            response = Box::pin(repeat::response(&self.0.uri)).await.unwrap_or(response);
         }
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);

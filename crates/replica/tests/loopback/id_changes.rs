@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Path;
+use axum::extract::{Path, Query};
 use axum::http::{HeaderName, Response, StatusCode};
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{any, get};
@@ -13,13 +13,13 @@ use futures_util::future::join_all;
 use replica::testing::Browser;
 use replica::{
     Attributes, AuthUser, CommitError, EditError, Error, LoginSession, Register, Replica, Session,
-    SessionLayer, SignIn,
+    SessionId, SessionLayer, SignIn,
 };
 use tokio::sync::Barrier;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, MONTH, THEME, app, page, reopen, request, set_cookies, signed_in,
+    BrowserExt as _, ID, MONTH, THEME, app, in_time, page, reopen, request, set_cookies, signed_in,
     until_user_has, visited,
 };
 
@@ -177,13 +177,12 @@ async fn of_parallel_requests_with_one_challenge_exactly_one_wins() {
                 .await;
                 let (won, lost): (Vec<_>, Vec<_>) =
                     answers.iter().partition(|answer| answer.status() == 200);
+                assert_eq!(won.len(), 1, "{user}: {answers:?}");
                 // What a loser ends, it ends in spite of its failure.
-                let ends =
-                    call == Call::SignOutAndIn || (start == Call::SignIn && call.ends_others());
-                assert!(won.len() == 1 || (ends && won.is_empty()), "{user}: {answers:?}");
+                let ends_others = start == Call::SignIn && call.ends_others();
                 for answer in lost {
                     // A request that keeps the id finds its session ended.
-                    let may_be_gone = rival == Call::Nothing || ends;
+                    let may_be_gone = rival == Call::Nothing || ends_others;
                     let status = answer.status();
                     assert!(status == 409 || (may_be_gone && status == 410), "{user}: {answer:?}");
                     let mut loser = Browser::default();
@@ -194,10 +193,45 @@ async fn of_parallel_requests_with_one_challenge_exactly_one_wins() {
                         continue;
                     }
                     assert!(loser.cookies.is_empty(), "{user}");
-                    assert!(set_cookies(answer) == 0 || call == Call::SignOutAndIn, "{user}");
+                    assert_eq!(set_cookies(answer), 0, "{user}");
                 }
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_sign_out_before_a_used_challenge_ends_all_but_a_parallel_login() {
+    let node = Replica::local().await.unwrap();
+    let app = app(&node);
+    for winner in [Call::SignOutAndIn, Call::Renew, Call::Nothing] {
+        let user = format!("{winner:?}");
+        let mut browser = browser_after(&node, Call::SignInAndStay, &user).await;
+        let old = browser.clone();
+        let has_opened = Arc::new(Barrier::new(2));
+        let has_won = Arc::new(Barrier::new(2));
+        let (name, opened, won) = (user.clone(), has_opened.clone(), has_won.clone());
+        let loses = page(&node, async move |session: Session| {
+            opened.wait().await;
+            won.wait().await;
+            session.update_if(CHALLENGE, |_| None)?;
+            Call::SignOutAndIn.make(&session, &name);
+            session.save().await.map(drop)
+        });
+        let name = user.clone();
+        let wins = page(&node, async move |session: Session| {
+            session.update_if(CHALLENGE, |_| None).map(|_| winner.make(&session, &name))
+        });
+        let lost = browser.spawn(&loses, "/");
+        has_opened.wait().await;
+        browser.ok(&wins, "/").await;
+        has_won.wait().await;
+        let lost = lost.await.unwrap();
+        assert_eq!(lost.status(), 409, "{user}");
+        browser.store_cookies(&lost);
+        assert_eq!(browser.ok(&app, "/whoami").await == user, winner.signs_in(), "{user}");
+        assert_eq!(old.clone().ok(&app, "/whoami").await, "nobody", "{user}");
+        until_user_has(&node, &user, usize::from(winner.signs_in())).await;
     }
 }
 
@@ -298,6 +332,16 @@ async fn stays_one_device(cluster: &Cluster, numbers: [usize; 3], start: Call, c
     until_user_has(node, &user, usize::from(has_other_device)).await;
 }
 
+#[tokio::test]
+async fn a_renewal_of_an_ended_session_displaces_no_device() {
+    let node = Replica::local_with("session.max_per_user = 1").await.unwrap();
+    let displaced = signed_in(&node, "ada").await;
+    let other_device = signed_in(&node, "ada").await;
+    displaced.renew();
+    assert!(matches!(displaced.save().await, Err(Error::Commit(CommitError::Gone(_)))));
+    assert!(reopen(&node, &other_device).await.is_signed_in());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewals_outlast_the_crash_of_their_first_owner() {
     let mut cluster = Cluster::start().await;
@@ -313,6 +357,190 @@ async fn renewals_outlast_the_crash_of_their_first_owner() {
         assert_eq!(browser.ok(cluster.app(2), "/whoami").await, user.to_string());
     };
     join_all(browsers.into_iter().enumerate().map(renew)).await;
+}
+
+/// Returns as soon as this node has learned of the end. On one thread, its acknowledgement has not
+/// yet arrived anywhere.
+async fn until_ended_on(node: &Replica, id: &SessionId) {
+    let ended = async {
+        while node.holds(id) {
+            tokio::task::yield_now().await;
+        }
+    };
+    in_time("the session ends", ended).await;
+}
+
+/// The number of the only node that does not forward a conditional edit.
+async fn first_owner(cluster: &Cluster, session: &Session) -> usize {
+    for number in 1..=3 {
+        let forwarded = cluster.counted("forwarded");
+        let copy = reopen(cluster.node(number), session).await;
+        copy.update_if(THEME, |_| number.to_string()).unwrap();
+        copy.save().await.unwrap();
+        cluster.settled().await;
+        if cluster.counted("forwarded") == forwarded {
+            return number;
+        }
+    }
+    panic!("all nodes forward");
+}
+
+// Tests rule login-rotates-id (D2).
+#[tokio::test]
+async fn a_new_id_outlasts_a_first_owner_that_ends_the_old_one_and_crashes() {
+    let survives = async |call: Call, has_condition: bool| {
+        let mut cluster = Cluster::in_step(Members::Fixed, 3, "").await;
+        let old = signed_in(cluster.node(1), "ada").await;
+        cluster.settled().await;
+        let first = first_owner(&cluster, &old).await;
+        let other = first % 3 + 1;
+        let change = page(cluster.node(other), async move |session: Session| {
+            if has_condition {
+                session.update_if(CHALLENGE, |_| None).unwrap();
+            }
+            call.make(&session, "ada");
+        });
+        let mut browser = Browser::with_session(&old);
+        let answer = browser.spawn(&change, "/");
+        until_ended_on(cluster.node(other), &old.id().unwrap()).await;
+        cluster.crash(first);
+        let answer = answer.await.unwrap();
+        assert_eq!(answer.status(), 200, "{call:?}, {has_condition}: {}", answer.body());
+        browser.store_cookies(&answer);
+        for app in cluster.apps() {
+            assert_eq!(browser.ok(app, "/whoami").await, "ada");
+            assert_eq!(Browser::with_session(&old).ok(app, "/whoami").await, "nobody");
+        }
+    };
+    for (call, has_condition) in [(Call::Renew, false), (Call::Renew, true), (Call::SignIn, true)] {
+        survives(call, has_condition).await;
+    }
+}
+
+/// The loser fails while the winner still waits for acknowledgements.
+#[tokio::test]
+async fn the_sign_out_of_a_loser_does_not_fail_the_winner() {
+    let cluster = Cluster::in_step(Members::Fixed, 3, "").await;
+    let old = signed_in(cluster.node(1), "ada").await;
+    cluster.settled().await;
+    let node = cluster.node(first_owner(&cluster, &old).await);
+    let (winner, loser) = (reopen(node, &old).await, reopen(node, &old).await);
+    for session in [&winner, &loser] {
+        session.update_if(CHALLENGE, |_| None).unwrap();
+        Call::SignOutAndIn.make(session, "ada");
+    }
+    let loses = async {
+        until_ended_on(node, &old.id().unwrap()).await;
+        loser.save().await.unwrap_err();
+        // As the layer does after a failure.
+        loser.save().await
+    };
+    let (won, _) = tokio::join!(winner.save(), loses);
+    won.unwrap();
+    assert!(reopen(node, &winner).await.is_signed_in());
+}
+
+// Tests rule login-rotates-id (D2).
+#[tokio::test]
+async fn a_login_on_a_node_without_a_copy_is_answered_before_a_later_one_ends_it() {
+    let settings = "replication = { mode = 'primary-backup', backups = 1 }";
+    let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
+    for call in [Call::SignIn, Call::SignInAndStay] {
+        let user = format!("{call:?}");
+        let mut browser = browser_after(cluster.node(1), Call::SignIn, &user).await;
+        let old: SessionId = browser.cookies[ID].parse().unwrap();
+        let (owners, others): (Vec<_>, Vec<_>) = cluster.nodes().partition(|it| it.holds(&old));
+        let (name, owner) = (user.clone(), owners[0].clone());
+        let later = page(owners[0], async move |session: Session| {
+            until_ended_on(&owner, &session.id().unwrap()).await;
+            call.make(&session, &name);
+        });
+        let later = browser.spawn(&later, "/");
+        let name = user.clone();
+        let earlier = page(others[0], async move |session: Session| call.make(&session, &name));
+        browser.ok(&earlier, "/").await;
+        let id = browser.cookies[ID].parse().unwrap();
+        assert!(owners.iter().all(|owner| owner.holds(&id)), "{user}: the id is dead");
+        assert!(!later.is_finished(), "{user}: the dead id would reach the browser last");
+        browser.store_cookies(&later.await.unwrap());
+        assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
+        until_user_has(owners[0], &user, 1).await;
+    }
+}
+
+const FIREFOX: &str = "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0";
+const SAFARI: &str = "Mozilla/5.0 (iPhone) Safari/604.1";
+
+/// Sends a login of ada with this `User-Agent`.
+async fn click(browser: &Browser, app: &Router, path: &str, agent: &str) -> Browser {
+    let mut browser = browser.clone();
+    browser.send(app, request("GET", path, &[("user-agent", agent)])).await;
+    browser
+}
+
+async fn are_signed_in<const N: usize>(app: &Router, browsers: [&Browser; N]) -> [bool; N] {
+    let ask = async |browser: &Browser| browser.clone().ok(app, "/whoami").await == "ada";
+    join_all(browsers.map(ask)).await.try_into().unwrap()
+}
+
+// Tests rule session-limit (D9).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_double_click_without_a_live_session_displaces_no_other_device() {
+    for at_max in ["end-oldest", "refuse"] {
+        let settings = format!("session = {{ max_per_user = 2, at_max = '{at_max}' }}");
+        let cluster = Cluster::start_with(&settings).await;
+        let [one, two, three] = [1, 2, 3].map(|number| cluster.app(number));
+        let signed_out = visited(one, "/login?user=ada").await;
+        signed_out.clone().ok(one, "/logout").await;
+        for browser in [Browser::default(), signed_out] {
+            for (path, is_parallel) in
+                [("/login?user=ada", false), ("/login?user=ada", true), ("/remember", false)]
+            {
+                let phone = click(&Browser::default(), one, path, SAFARI).await;
+                let first = click(&browser, two, path, FIREFOX);
+                let second = click(&browser, three, path, FIREFOX);
+                let (first, second) = if is_parallel {
+                    tokio::join!(first, second)
+                } else {
+                    (first.await, second.await)
+                };
+                let found = are_signed_in(one, [&phone, &first, &second]).await;
+                let is_reversed = is_parallel && found == [true, true, false];
+                assert!(found == [true, false, true] || is_reversed, "{at_max} {path}: {found:?}");
+                until_user_has(cluster.node(1), "ada", 2).await;
+                cluster.node(1).end_all("ada").await.unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_first_click_of_a_double_click_makes_room_for_a_later_device() {
+    let node = Replica::local_with("session.max_per_user = 3").await.unwrap();
+    let (app, new) = (app(&node), Browser::default());
+    let log_in = async |agent| click(&new, &app, "/login?user=ada", agent).await;
+    let (phone, first, second) =
+        (log_in(SAFARI).await, log_in(FIREFOX).await, log_in(FIREFOX).await);
+    assert_eq!(are_signed_in(&app, [&first, &second]).await, [true; 2], "there is room for both");
+    node.advance_clock(Duration::from_secs(60));
+    let tablet = log_in(SAFARI).await;
+    let found = are_signed_in(&app, [&phone, &first, &second, &tablet]).await;
+    assert_eq!(found, [true, false, true, true]);
+}
+
+/// Other browsers, programs, and logins that are further apart are devices of their own.
+#[tokio::test]
+async fn bound_double_click_ms() {
+    for (agents, pause_ms) in [([FIREFOX, SAFARI], 0), (["curl/8"; 2], 0), ([FIREFOX; 2], 3_000)] {
+        let node = Replica::local_with("session.max_per_user = 2").await.unwrap();
+        let (app, new) = (app(&node), Browser::default());
+        let oldest = visited(&app, "/login?user=ada").await;
+        let first = click(&new, &app, "/login?user=ada", agents[0]).await;
+        node.advance_clock(Duration::from_millis(pause_ms));
+        let second = click(&new, &app, "/login?user=ada", agents[1]).await;
+        let found = are_signed_in(&app, [&oldest, &first, &second]).await;
+        assert_eq!(found, [false, true, true], "{agents:?}");
+    }
 }
 
 /// Guests are sent to the login page, by an inner layer if `is_nested`.
@@ -331,9 +559,9 @@ async fn a_request_with_an_id_that_was_just_replaced_is_repeated() {
     let app = app(&node);
     for (start, change) in [("/login?user=ada", "/renew"), ("/incr", "/remember")] {
         for (method, path, location, is_nested) in [
-            ("GET", "/", "?", false),
-            ("POST", "/shop/order?item=a/b", "?item=a/b", true),
-            ("GET", "//other.example", "?", false),
+            ("GET", "/", "?&", false),
+            ("POST", "/shop/order?item=a/b", "?item=a/b&", true),
+            ("GET", "//other.example", "?&", false),
         ] {
             let account = account(&node, is_nested);
             let mut browser = visited(&app, start).await;
@@ -348,20 +576,23 @@ async fn a_request_with_an_id_that_was_just_replaced_is_repeated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_browser_that_has_lost_its_new_id_reaches_the_login_page_after_a_few_redirects() {
-    let cluster = Cluster::start().await;
+/// Each request reaches a node that has not seen the old id yet.
+#[tokio::test]
+async fn a_browser_that_has_lost_its_new_id_reaches_the_login_page_after_three_redirects() {
+    let cluster = Cluster::in_step(Members::Fixed, 4, "").await;
     let mut browser = visited(cluster.app(1), "/login?user=ada").await;
     browser.clone().ok(cluster.app(1), "/renew").await;
-    let mut statuses = Vec::new();
-    for number in [1, 2, 3].into_iter().cycle().take(5) {
-        let answer = browser.get(&account(cluster.node(number), false), "/").await;
-        statuses.push(answer.status().as_u16());
-        if answer.status() != 307 {
-            break;
-        }
+    let mut path = "/?page=2".to_owned();
+    for (node, status) in cluster.nodes().zip([307, 307, 307, 303]) {
+        let Query(query) =
+            Query::<Vec<(String, u8)>>::try_from_uri(&path.parse().unwrap()).unwrap();
+        assert_eq!(query, [("page".to_owned(), 2)]);
+        let answer = browser.get(&account(node, false), &path).await;
+        assert_eq!(answer.status(), status, "{path}");
+        path = format!("/{}", answer.headers()["location"].to_str().unwrap());
     }
-    assert_eq!((statuses[0], statuses.last()), (307, Some(&303)), "{statuses:?}");
+    // The first node has known the id for three pauses.
+    browser.expect(&account(cluster.node(1), false), "/", StatusCode::SEE_OTHER).await;
 }
 
 #[tokio::test]

@@ -88,6 +88,28 @@ async fn a_handler_gets_the_replica_of_its_innermost_layer() {
 }
 
 #[tokio::test]
+async fn a_layer_inside_stays_in_the_tenant_unless_it_names_its_own() {
+    let node = Replica::local().await.unwrap();
+    let (admin, fixed) = (node.namespace("admin"), node.tenant("fixed").unwrap());
+    for (inner, own) in [
+        (&node, node.tenant("acme").unwrap()),
+        (&admin, admin.tenant("acme").unwrap()),
+        (&fixed, fixed.clone()),
+    ] {
+        let app = routes().layer(SessionLayer::new(inner));
+        let app = app.layer(SessionLayer::new(&node).per_tenant(host));
+        let mut browser = Browser::default();
+        browser.ok(&app, "http://acme/login").await;
+        assert_eq!(own.sessions_of("7").await.unwrap().len(), 1, "{}", own.namespace_name());
+        let mut thief = Browser::default();
+        thief.cookies = browser.cookies.clone();
+        let answer = thief.get(&app, "http://other/user").await;
+        assert_eq!(answer.status() == 200, own.namespace_name() == fixed.namespace_name());
+        assert_eq!(browser.ok(&app, "/ban").await, "1");
+    }
+}
+
+#[tokio::test]
 async fn a_request_without_a_valid_tenant_reaches_no_handler() {
     let node = Replica::local().await.unwrap();
     let sessions = SessionLayer::new(&node).per_tenant(host);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use session::reserved::BROWSER;
 use session::{Session, SessionHeader, SessionKey, Time, Timestamp};
 
 use super::keys::creates_sole_session;
@@ -9,7 +10,7 @@ use super::list::live_sessions_of;
 use super::refresh_token::{device_of, started_by};
 use crate::cluster::Cluster;
 use crate::event::CommitOutcome;
-use crate::limits::USER_LIMIT_GRACE_MS;
+use crate::limits::{DOUBLE_CLICK_MS, USER_LIMIT_GRACE_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::UserLimit;
 use crate::profile::AppliedLimit;
@@ -85,15 +86,14 @@ impl UserLimits {
         }
         let mut others = devices_of(store, user, now);
         others.retain(|(_, key)| !same_browser.contains(&device_of(store, *key)));
-        match others.first() {
-            Some((_, oldest)) if others.len() >= limit.sessions_max => {
-                if limit.refuses {
-                    Err(CommitOutcome::TooManySessions)
-                } else {
-                    Ok(Some(*oldest))
-                }
-            }
-            Some(_) | None => Ok(None),
+        let Some((_, oldest)) = others.first().filter(|_| others.len() >= limit.sessions_max)
+        else {
+            return Ok(None);
+        };
+        match first_click(store, user, session, now) {
+            Some(key) => Ok(Some(key)),
+            None if limit.refuses => Err(CommitOutcome::TooManySessions),
+            None => Ok(Some(*oldest)),
         }
     }
 
@@ -151,6 +151,24 @@ impl UserLimits {
         let surplus = settled.saturating_sub(limit.sessions_max);
         devices.into_iter().take(surplus).map(|(_, key)| key).collect()
     }
+}
+
+/// An unused session whose sign-in the same kind of browser has repeated at once, perhaps with the
+/// session `new`. Without a cookie that is only a guess, so it counts only if the limit is reached.
+fn first_click(store: &Store, user: SessionKey, new: &Session, now: Time) -> Option<SessionKey> {
+    let mut second = new;
+    for (created, key) in live_sessions_of(store, user, now).into_iter().rev() {
+        let first = store.session(key)?;
+        let Some(browser) = first.attributes.register(BROWSER) else { continue };
+        let latest = second.header.created.hlc.time().max(first.last_access);
+        if second.attributes.register(BROWSER) == Some(browser)
+            && latest.since(created.hlc.time()) < DOUBLE_CLICK_MS
+        {
+            return Some(key);
+        }
+        second = first;
+    }
+    None
 }
 
 /// The devices of a user: the latest session of each, the oldest first. A refresh token and the

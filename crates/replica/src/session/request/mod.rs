@@ -15,6 +15,7 @@ use std::sync::Arc;
 use protocol::TouchedCopy;
 use protocol::UnavailableReason;
 use session::VersionVector;
+use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
@@ -153,6 +154,14 @@ impl ClientSession {
             && working.replaced_keys().into_iter().any(is_fresh)
     }
 
+    /// Lets a sign-in without a session find the first click of its double click.
+    pub(crate) fn note_browser(&self, user_agent: &[u8]) {
+        let mut working = self.session.working();
+        if !working.found.exists() {
+            working.options.browser = Sha256::digest(user_agent).first_chunk().copied();
+        }
+    }
+
     /// The request counts as a use of the session.
     pub(crate) fn touch(&self) {
         self.session.touch();
@@ -209,10 +218,6 @@ impl ClientSession {
             (working.plan.step.is_sign_in(), working.plan.must_end_others_of(working.proven_user()))
         };
         let mut committed = session.commit(scope).await.map(drop);
-        if signs_in && committed.as_ref().is_err_and(|failure| failure.error == SUPERSEDED) {
-            // The old session has ended, and a sign-out would delete the cookies of the new one.
-            session.working().discard();
-        }
         if committed.is_err() {
             if let Some(user) = others_of {
                 // The other devices are signed out even without a new id for this one. The client

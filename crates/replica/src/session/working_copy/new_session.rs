@@ -1,7 +1,7 @@
 //! All that a login needs from the working copy, read at one moment.
 
 use protocol::Ack;
-use session::reserved::{EXAMPLE, MADE_FROM, RENEWED};
+use session::reserved::{BROWSER, EXAMPLE, MADE_FROM, RENEWED};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
     Time, UserName, VersionToken, VersionVector,
@@ -54,6 +54,8 @@ pub(crate) struct OldSession {
     pub(crate) user: Option<UserName>,
     /// False if no node could serve it. The new session is then no copy of it.
     pub(crate) is_available: bool,
+    /// True if the request already knows that another one has ended it.
+    pub(crate) has_ended: bool,
     /// The conditional edits of the request. The new session has only their values.
     pub(crate) conditions: Vec<Edit>,
 }
@@ -89,11 +91,13 @@ impl WorkingCopy {
             context: self.found.context.clone(),
             user: self.stored_user().cloned(),
             is_available: !self.found.is_unavailable(),
+            has_ended: self.found.has_ended,
             conditions: self.plan.conditions(),
         });
         let mut content = self.data.to_edits();
         // The attributes of the old session include its marks.
-        content.retain(|edit| ![RENEWED, MADE_FROM, EXAMPLE].contains(&edit.name().as_str()));
+        content
+            .retain(|edit| ![RENEWED, MADE_FROM, BROWSER, EXAMPLE].contains(&edit.name().as_str()));
         NewSession {
             marks: self.marks(user.as_ref()),
             step,
@@ -120,15 +124,20 @@ impl WorkingCopy {
             let name = AttributeName::from_static(RENEWED);
             marks.push(Edit::SetRegister(name, key.unwrap_or_default().into()));
         }
-        if user.is_none() || matches!(self.plan.step, SessionAction::Resume(_)) {
+        if user.is_none()
+            || matches!(self.plan.step, SessionAction::Resume(_))
+            || !self.has_room(2, RENEWED_BYTES + MADE_FROM_BYTES)
+        {
             return marks;
         }
         // With these keys, a later request of the same client finds the new session.
         let session = self.found.key().or_else(|| self.found.replaced_id().map(SessionId::key));
         let keys = session.into_iter().chain(self.refresh_cookie.key());
         let keys: Vec<u8> = keys.flat_map(|key| key.0).collect();
-        if !keys.is_empty() && self.has_room(2, RENEWED_BYTES + MADE_FROM_BYTES) {
+        if !keys.is_empty() {
             marks.push(Edit::SetRegister(AttributeName::from_static(MADE_FROM), keys.into()));
+        } else if let Some(browser) = &self.options.browser {
+            marks.push(Edit::SetRegister(AttributeName::from_static(BROWSER), browser[..].into()));
         }
         marks
     }
