@@ -321,7 +321,12 @@ async fn stays_one_device(cluster: &Cluster, numbers: [usize; 3], start: Call, c
     }
     let ends_others = calls.iter().any(|call| call.ends_others());
     let signed_in = signed_in_by(&answers, app, &user).await;
-    let may_be_signed_out = ends_others || calls.contains(&Call::SignOut);
+    // A renewal that comes first fails the sign-in, and the sign-out before that holds.
+    let is_only_sign_out = calls[0] == Call::SignOutAndIn
+        && !calls[1].signs_in()
+        && answers[1].status() == 200
+        && [0, 2].iter().any(|number| answers[*number].status() == 410);
+    let may_be_signed_out = ends_others || calls.contains(&Call::SignOut) || is_only_sign_out;
     assert!(signed_in.len() == 1 || (may_be_signed_out && signed_in.is_empty()), "{answers:?}");
     for mut browser in signed_in {
         assert!(calls[1] != Call::SignOut || calls[0].signs_in(), "a renewal undoes a logout");
