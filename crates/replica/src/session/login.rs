@@ -4,7 +4,7 @@
 use std::pin::pin;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{AckReport, CommitReceipt, Copies, UserSession};
+use protocol::{Ack, AckReport, CommitReceipt, Copies, UserSession};
 use session::reserved::ENDED_BY;
 use session::{
     AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Timestamp,
@@ -126,6 +126,7 @@ impl Repository {
 
         let own = Own { key, version: &receipt.version, created: header.created };
         if let Some(successor) = successor {
+            self.show_to_rivals(new, &own).await;
             let mut rivals = self.parallel_sign_ins(new, &new.replaced_keys, &own).await;
             rivals.retain(|rival| rival.key != successor.key);
             self.end_successor(successor).await;
@@ -257,6 +258,7 @@ impl Repository {
                 Ok(Loaded::Ended(Tombstone { reason: EndReason::Rotated, .. }))
                     if old.conditions.is_empty() && new.step.is_sign_in() =>
                 {
+                    self.show_to_rivals(new, own).await;
                     let rivals = self.parallel_sign_ins(new, &[old.key], own).await;
                     // The successor of a signed-in session may have been signed out. A copy of the
                     // old one must not outlive that.
@@ -329,6 +331,12 @@ impl Repository {
         self.driver.tombstone(old.key).await.filter(|end| end.reason == EndReason::Rotated)?;
         let Some(user) = &new.user else { return Some(Vec::new()) };
         self.find_successors(user.key(), &[old.key], may_be).await.ok()
+    }
+
+    /// Waits until all owners have `own`, by writing its marks again. A sign-in that has not ended
+    /// the old session has waited for no such round, so two of them could miss each other.
+    async fn show_to_rivals(&self, new: &NewSession, own: &Own<'_>) {
+        let _ = self.write(own.key, own.version.clone(), new.marks.clone(), Ack::All).await;
     }
 
     /// For a sign-in: the other sessions of its user that were just made from the `replaced` keys.
