@@ -14,6 +14,7 @@ fn the_names_of_stored_attributes_never_change() {
         (reserved::OVERFLOW, "replica.overflow"),
         (reserved::RENEWED, "replica.renewed"),
         (reserved::MADE_FROM, "replica.made-from"),
+        (reserved::BROWSER, "replica.browser"),
         (reserved::SIGNED_IN, "replica.signed-in"),
         (reserved::PERSISTENT, "replica.persistent"),
         (reserved::STARTED_BY, "replica.started-by"),
