@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use protocol::limits::NEWCOMER_MS;
+use test_support::addresses::Nodes as _;
 use test_support::program::node_name;
-use test_support::wait::{IsOver, in_background};
+use test_support::wait::{IsOver, in_background, wait_for_within};
 
 use crate::choices::{SECOND, in_turn, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
-use crate::network::Link;
+use crate::network::{Link, both_ways};
 use crate::port::{has_error, send_one};
 use crate::warnings;
 use crate::withdrawals::WITHDRAWN;
@@ -47,6 +48,43 @@ pub(super) fn lost_links(cluster: &Cluster) -> Result<()> {
             cluster.partition(&[]);
             sleep(SECOND);
             cluster.await_health(HEALS_WITHIN)?;
+            // Two copies outlast only one fault at a time (promise P1).
+            if cluster.mode == Mode::PrimaryBackup {
+                await_sent_writes(cluster)?;
+            }
+        }
+        Ok(())
+    })?;
+    tracing::info!("{} clicks fail", failed.len());
+    Ok(())
+}
+
+/// Waits until each node has passed on the writes that it had when this was called.
+fn await_sent_writes(cluster: &Cluster) -> Result<()> {
+    for node in cluster.running() {
+        for peer in 0..cluster.node_count() - 1 {
+            let is_sent =
+                || (cluster.status(node).ok()?.peers[peer].lag_sessions == 0).then_some(());
+            wait_for_within("a peer has all writes", HEALS_WITHIN, SECOND / 50, is_sent)?;
+        }
+    }
+    Ok(())
+}
+
+/// A node loses its links so briefly that it may not notice. One link returns before the other.
+pub(super) fn briefly_lost_links(cluster: &Cluster) -> Result<()> {
+    let nodes = form(cluster, 3)?;
+    let failed = fill_carts(cluster, &nodes, || {
+        for _ in 0..4 * FAULTS {
+            let order = shuffled(0..nodes.len());
+            let length = Duration::from_millis(fastrand::u64(400..=850));
+            let first_part = up_to(length);
+            cluster.partition(&order[..1]);
+            sleep(first_part);
+            cluster.network.cut(both_ways(&order[..1], &order[1..2]));
+            sleep(length - first_part);
+            cluster.partition(&[]);
+            sleep(SECOND + up_to(SECOND / 2));
         }
         Ok(())
     })?;

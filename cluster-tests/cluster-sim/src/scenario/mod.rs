@@ -249,6 +249,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-survivor", run: survivor::limiter_on_new_keys },
     Scenario { name: "keys-stall", run: carts::stalls },
     Scenario { name: "keys-link-loss", run: carts::lost_links },
+    Scenario { name: "keys-link-blink", run: carts::briefly_lost_links },
     Scenario { name: "keys-stall-two", run: carts::last_two_stall },
     Scenario { name: "keys-two-killed", run: carts::two_killed },
     Scenario { name: "keys-outnumbered", run: outnumbered::returns },

@@ -83,9 +83,13 @@ pub const HEARTBEAT_MS: u64 = 500;
 /// has a tick for each heartbeat, and its peers miss it only once two of those are lost.
 pub const PAUSE_MS: u64 = 3 * HEARTBEAT_MS - 2 * TICK_MS;
 
-/// A write that needs a second node waits this many milliseconds beyond the timeout for
-/// acknowledgements (rule C3). By then, a node that is cut off has usually withdrawn.
-pub const WITNESS_WAIT_MS: u64 = SUSPECT_MS;
+/// A guarded write waits this many milliseconds beyond the timeout for acknowledgements for an owner
+/// that is still heard (rule C1). After a short cut, QUIC repeats a lost packet within that time.
+pub const HEARD_OWNER_WAIT_MS: u64 = 2 * HEARTBEAT_MS;
+
+/// A write that needs a second node waits this many milliseconds longer still (rule C3). By then, a
+/// node that is cut off has usually withdrawn.
+pub const WITNESS_WAIT_MS: u64 = 2 * HEARTBEAT_MS;
 
 /// How long an owner keeps an event that another one should have reported, in milliseconds. A
 /// failure is noticed within 2 s, or 16 s under bad conditions.

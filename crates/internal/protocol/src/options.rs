@@ -5,7 +5,8 @@ use session::{Incarnation, SessionLimits, Slot};
 
 use crate::ack::Ack;
 use crate::limits::{
-    OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS, RETURN_WITHIN_MS,
+    HEARD_OWNER_WAIT_MS, OUTBOX_SESSIONS_MAX, REPAIR_BYTES_PER_SECOND, REPAIR_INTERVAL_MS,
+    RETURN_WITHIN_MS,
 };
 use crate::membership::MemberName;
 
@@ -90,6 +91,12 @@ impl Options {
             session_events: false,
             limits: SessionLimits::default(),
         }
+    }
+
+    /// How long a guarded commit waits for an owner that it still hears, in milliseconds.
+    // Rule ack-level (C1).
+    pub(crate) const fn guarded_wait_ms(&self) -> u64 {
+        self.ack_timeout_ms.saturating_add(HEARD_OWNER_WAIT_MS)
     }
 
     /// The first slot of this shard, and the number of its slots.

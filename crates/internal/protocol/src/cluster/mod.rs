@@ -61,6 +61,8 @@ struct Peer {
     heard: Option<Time>,
     /// True if a write has waited for it in full since then.
     is_given_up: bool,
+    /// True if it has stopped since then, or its port was closed.
+    has_ended: bool,
 }
 
 /// What a new view has replaced.
@@ -136,6 +138,7 @@ impl Cluster {
                 owes_answer: false,
                 heard: None,
                 is_given_up: false,
+                has_ended: false,
             });
         }
         // Two generations may continue the same layouts in different ways, so the epoch of a
@@ -244,19 +247,10 @@ impl Cluster {
         true
     }
 
-    /// The last sign of life of a reachable peer that sends heartbeats.
+    /// The last sign of life of a reachable peer. A distant one may never have sent a heartbeat.
     pub(crate) fn last_heard(&self, member: Incarnation) -> Option<Time> {
-        self.peers.get(&member).filter(|peer| peer.silent_since.is_none())?.heard
-    }
-
-    pub(crate) fn give_up_owner(&mut self, member: Incarnation) {
-        if let Some(peer) = self.peers.get_mut(&member) {
-            peer.is_given_up = true;
-        }
-    }
-
-    pub(crate) fn is_given_up(&self, member: Incarnation) -> bool {
-        self.peers.get(&member).is_some_and(|peer| peer.is_given_up)
+        let peer = self.peers.get(&member).filter(|peer| peer.silent_since.is_none())?;
+        peer.heard.or(peer.last_received)
     }
 
     pub(crate) fn note_probed(&mut self, member: Incarnation, now: Time) {

@@ -20,9 +20,15 @@ use std::collections::BTreeMap;
 use session::{Incarnation, Time};
 
 use super::Cluster;
-use crate::limits::{MERGE_WAIT_MS, NEIGHBOURS_PER_SIDE, PAUSE_MS, SUSPECT_MS};
+use crate::limits::{
+    HEARTBEAT_MS, MERGE_WAIT_MS, NEIGHBOURS_PER_SIDE, PAUSE_MS, SUSPECT_MS, TICK_MS,
+};
 use crate::liveness::HEARTBEAT_LATE_MS;
 use crate::membership::MemberName;
+
+/// Two heartbeats of a peer are at most this many milliseconds apart, unless one is lost. Both ends
+/// may be off by a tick.
+const HEARTBEAT_GAP_MS_MAX: u64 = HEARTBEAT_MS + 2 * TICK_MS;
 
 /// Why a node must not answer from its own copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,9 +142,37 @@ impl Cluster {
         self.doubt(true, now).is_some()
     }
 
-    /// True while the other members may have gone on without this node, and with new owners.
-    pub(crate) fn may_have_been_replaced(&self, now: Time) -> bool {
-        self.trust.awaits_first_answer() || self.trust.has_unnoticed_silence(now)
+    /// True while the other members may have gone on without this node, and with new owners, before
+    /// a read began. A member that has answered that read had not, whatever pause has followed.
+    pub(crate) fn may_have_been_replaced(
+        &self,
+        has_answered_read: impl Fn(Incarnation) -> bool,
+        now: Time,
+    ) -> bool {
+        for (name, member) in &self.trust.awaited {
+            let mut answered = self.peers().filter(|peer| has_answered_read(*peer));
+            if !member.has_answered && !answered.any(|peer| self.view.name_of(peer) == Some(name)) {
+                return true;
+            }
+        }
+        self.trust.has_unnoticed_silence(now)
+    }
+
+    /// True if a peer may have no reason yet to doubt its copies. A suspicion is not enough: after a
+    /// cut, its heartbeats may return later than its messages.
+    // Rule ack-level (C1).
+    pub(crate) fn may_trust_its_copies(&self, peer: Incarnation, now: Time) -> bool {
+        let Some(peer) = self.peers.get(&peer).filter(|it| !it.has_ended) else { return false };
+        let was_just_heard = peer.heard.is_some_and(|at| now.since(at) <= HEARTBEAT_LATE_MS);
+        was_just_heard || peer.silent_since.is_none() && !peer.is_given_up
+    }
+
+    /// True if a peer that was last `heard` then may only seem silent, because this node has been cut
+    /// off from all peers, and is going to withdraw.
+    // Rule confirm-with-witness (C3).
+    pub(crate) fn may_be_cut_off_since(&self, heard: Time) -> bool {
+        let is_no_later = |contact: Time| contact.since(heard) <= HEARTBEAT_GAP_MS_MAX;
+        self.trust.needs_peers() && self.trust.contact.is_some_and(is_no_later)
     }
 
     /// The other owners that must have a write, because the others may go on without this node.
@@ -154,6 +188,10 @@ impl Cluster {
 
     pub(crate) fn needs_peers(&self) -> bool {
         self.trust.needs_peers()
+    }
+
+    pub(crate) fn lacks_peers(&self) -> bool {
+        self.trust.lacks_peers()
     }
 
     pub(crate) const fn has_clients_without_tokens(&self) -> bool {
@@ -212,6 +250,20 @@ impl Cluster {
         self.trust.needed_peers = Some(needed_peers);
     }
 
+    pub(crate) fn give_up_owner(&mut self, owner: Incarnation) {
+        if let Some(peer) = self.peers.get_mut(&owner) {
+            peer.is_given_up = true;
+        }
+    }
+
+    /// The process has ended, so its last signs of life count for nothing.
+    pub(crate) fn note_ended(&mut self, process: Incarnation) {
+        self.stop_awaiting(process);
+        if let Some(peer) = self.peers.get_mut(&process) {
+            peer.has_ended = true;
+        }
+    }
+
     /// Returns true if a refusal has ended, so that this node must catch up.
     pub(crate) fn set_minority(&mut self, is_minority: bool, now: Time) -> bool {
         let has_ended = std::mem::replace(&mut self.trust.is_minority, is_minority) && !is_minority;
@@ -239,6 +291,7 @@ impl Cluster {
         }
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         peer.is_given_up = false;
+        peer.has_ended = false;
         let is_first = peer.heard.is_none();
         if is_first && !is_beat {
             return false;

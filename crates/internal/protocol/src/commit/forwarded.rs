@@ -40,8 +40,8 @@ pub(crate) struct OutgoingCommit {
     refused: BTreeMap<Incarnation, Time>,
     /// The backups that have the commit, by their own word (rule F3).
     pub(crate) confirmed_by: BTreeSet<Incarnation>,
-    /// The answer of a target that has not waited in full for a silent owner (rule C1).
-    pub(crate) early_answer: Option<CommitReceipt>,
+    /// The answer to the edits. `commit` then only makes the target wait for an owner (rule C1).
+    early_answer: Option<CommitReceipt>,
 }
 
 impl OutgoingCommit {
@@ -71,6 +71,23 @@ impl OutgoingCommit {
         } else {
             CommitOutcome::Unavailable(UnavailableReason::NoCoordinator)
         }
+    }
+
+    /// The outcome of the edits, if `answer` is the answer to their [follow-up](ForwardedCommits::follow_up).
+    pub(crate) fn outcome_after_follow_up(
+        &self,
+        answer: Option<&CommitOutcome>,
+    ) -> Option<CommitOutcome> {
+        let mut receipt = self.early_answer.clone()?;
+        match answer {
+            Some(CommitOutcome::Done(later)) if later.report.is_reached() => {
+                receipt.report.got = receipt.report.asked;
+            }
+            // A target that refuses has handed the session over.
+            Some(CommitOutcome::Done(_)) | None => {}
+            Some(failure) => return Some(failure.clone()),
+        }
+        Some(CommitOutcome::Done(receipt))
     }
 
     /// The target did nothing. It is not asked again for a while.
@@ -160,6 +177,28 @@ impl ForwardedCommits {
         self.next += 1;
         self.outgoing.insert(self.next, outgoing);
         Some(self.next)
+    }
+
+    /// Replaces an executed commit by one that changes nothing, and so only waits for the owners.
+    /// Returns its number.
+    // Rule ack-level (C1).
+    pub(crate) fn follow_up(
+        &mut self,
+        number: u64,
+        receipt: CommitReceipt,
+        deadline: Time,
+    ) -> Option<u64> {
+        let outgoing = self.outgoing.get_mut(&number)?;
+        if outgoing.commit.lifecycle.header().is_some() {
+            outgoing.commit.lifecycle = Lifecycle::Keep;
+        }
+        outgoing.commit.edits.clear();
+        outgoing.commit.context.join(&receipt.version);
+        outgoing.early_answer = Some(receipt);
+        outgoing.deadline = deadline;
+        outgoing.cluster_deadline = None;
+        outgoing.target = None;
+        self.renumber(number)
     }
 
     /// Adds a commit and returns its number; `None` if too many are on their way.

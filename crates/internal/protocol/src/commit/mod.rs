@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::outbox::Outbox;
 pub(crate) use coordinator::{coordinator, next_coordinator, skips_owner};
 pub(crate) use end::{UnprovenEnds, ends_without_copy, is_logout};
-pub(crate) use forwarded::{ForwardState, ForwardedCommits, OutgoingCommit};
+pub(crate) use forwarded::{ForwardState, ForwardedCommits};
 pub(crate) use pending::{Displaced, PendingCommit, PendingCommits, Requester, Target};
 pub(crate) use quorum::Quorum;
 pub(crate) use required::{is_guarded, lacks_other_owner, required_level};
@@ -47,10 +47,8 @@ pub(crate) fn may_still_acknowledge(
         if pending_commit.is_guarded {
             // After a silence, the links to the owners return one by one.
             let is_returning = cluster.awaits_comparison_with(owner) && !cluster.is_in_silence();
-            return match peer {
-                Some(_) => is_returning || !cluster.is_given_up(owner),
-                None => is_returning && !cluster.is_reachable(owner),
-            };
+            return (is_returning || cluster.may_trust_its_copies(owner, now))
+                && (peer.is_some() || !cluster.is_reachable(owner));
         }
         peer.is_some_and(|peer| is_end || !peer.is_stalled(last_received, now))
     };
@@ -58,7 +56,7 @@ pub(crate) fn may_still_acknowledge(
     got.iter().any(|(_, epoch)| *epoch > quorum.epoch)
         || quorum.placement.owners(key.slot()).any(|o| !has(o) && able(o))
         || pending_commit.lacks_required_acks(key, quorum)
-        || pending_commit.lacks_witness(quorum) && !cluster.is_minority()
+        || pending_commit.lacks_witness(key, quorum) && !cluster.is_minority()
 }
 
 /// Limits for edits to a session that may grow by `left` bytes.

@@ -85,12 +85,13 @@ impl PendingCommit {
 
     /// True if the commit would fail now, because the side that goes on may lack it.
     // Rule confirm-with-witness (C3).
-    pub(crate) fn lacks_witness(&self, quorum: Quorum<'_>) -> bool {
-        self.is_guarded && self.acks.len() < quorum.witnesses
+    pub(crate) fn lacks_witness(&self, key: SessionKey, quorum: Quorum<'_>) -> bool {
+        let lacks_owner = || !quorum.progress(key, self.level, &self.acks).is_complete;
+        self.is_guarded && (self.acks.len() < quorum.witnesses || quorum.needs_all && lacks_owner())
     }
 
-    fn is_overdue(&self, quorum: Quorum<'_>, now: Time) -> bool {
-        let extra_ms = if self.lacks_witness(quorum) { WITNESS_WAIT_MS } else { 0 };
+    fn is_overdue(&self, key: SessionKey, quorum: Quorum<'_>, now: Time) -> bool {
+        let extra_ms = if self.lacks_witness(key, quorum) { WITNESS_WAIT_MS } else { 0 };
         self.deadline.plus(extra_ms) <= now
     }
 
@@ -100,7 +101,7 @@ impl PendingCommit {
         quorum: Quorum<'_>,
         report: AckReport,
     ) -> (Requester, CommitOutcome) {
-        if self.lacks_required_acks(key, quorum) || self.lacks_witness(quorum) {
+        if self.lacks_required_acks(key, quorum) || self.lacks_witness(key, quorum) {
             return (self.requester, CommitOutcome::Unknown);
         }
         let version = self.version.clone();
@@ -148,7 +149,7 @@ impl PendingCommits {
         let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
         let is_complete = progress.is_complete
             && !self.displaced.contains_key(&key)
-            && !pending_commit.lacks_witness(quorum);
+            && !pending_commit.lacks_witness(key, quorum);
         if is_complete || self.count >= PENDING_COMMITS_MAX {
             return Some(pending_commit.outcome(key, quorum, progress.report));
         }
@@ -252,7 +253,7 @@ impl PendingCommits {
         for key in keys {
             let is_held = self.displaced.contains_key(&key);
             let over = |pending_commit: &mut PendingCommit| {
-                pending_commit.is_overdue(quorum, now)
+                pending_commit.is_overdue(key, quorum, now)
                     || (!is_held && cannot_complete(key, pending_commit))
             };
             done.extend(self.resolve(key, quorum, over));
@@ -291,7 +292,7 @@ impl PendingCommits {
         pending_commits.retain_mut(|pending_commit| {
             let given_up = is_done(pending_commit);
             let progress = quorum.progress(key, pending_commit.level, &pending_commit.acks);
-            let is_complete = progress.is_complete && !pending_commit.lacks_witness(quorum);
+            let is_complete = progress.is_complete && !pending_commit.lacks_witness(key, quorum);
             let answered = given_up || (is_complete && !self.displaced.contains_key(&key));
             if answered {
                 done.push(pending_commit.outcome(key, quorum, progress.report));
@@ -364,7 +365,7 @@ mod tests {
 
     /// The quorum of process 1 in epoch 7.
     fn quorum(placement: &Placement) -> Quorum<'_> {
-        Quorum { placement, local: Incarnation(1), epoch: 7, witnesses: 0 }
+        Quorum { placement, local: Incarnation(1), epoch: 7, witnesses: 0, needs_all: false }
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {

@@ -16,6 +16,8 @@ pub(crate) struct Quorum<'a> {
     pub(crate) epoch: u64,
     /// The other owners that must have a guarded commit (rule C3).
     pub(crate) witnesses: usize,
+    /// True if all owners must have it too: this node cannot tell whether one still trusts its copy.
+    pub(crate) needs_all: bool,
 }
 
 /// Progress of a commit.
@@ -30,7 +32,13 @@ pub(crate) struct AckProgress {
 impl<'a> Quorum<'a> {
     pub(crate) fn of(cluster: &'a Cluster) -> Self {
         let Cluster { ref placement, ref view, local, .. } = *cluster;
-        Self { placement, local, epoch: view.epoch, witnesses: cluster.needed_witnesses() }
+        Self {
+            placement,
+            local,
+            epoch: view.epoch,
+            witnesses: cluster.needed_witnesses(),
+            needs_all: cluster.lacks_peers(),
+        }
     }
 
     /// Progress of a write to `key`. `acks` lists the processes that have it, each with the epoch
@@ -106,8 +114,13 @@ mod tests {
         let mut view = agreed(7, layouts);
         view.members.retain(|member| !gone.contains(&member.start));
         let placement = Placement::new(&view, 0, 1);
-        let quorum =
-            Quorum { placement: &placement, local: Incarnation(1), epoch: 7, witnesses: 0 };
+        let quorum = Quorum {
+            placement: &placement,
+            local: Incarnation(1),
+            epoch: 7,
+            witnesses: 0,
+            needs_all: false,
+        };
         let acks: Vec<(Incarnation, u64)> = acks
             .iter()
             .map(|(incarnation, ack_epoch)| (Incarnation(*incarnation), *ack_epoch))

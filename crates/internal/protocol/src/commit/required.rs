@@ -22,7 +22,11 @@ pub(crate) fn required_level(options: &Options, commit: &Commit) -> Ack {
 pub(crate) fn is_guarded(cluster: &Cluster, requester: Requester, commit: &Commit) -> bool {
     let is_own_logout =
         cluster.is_minority() && matches!(requester, Requester::Local(_)) && is_logout(commit);
-    cluster.has_clients_without_tokens()
+    // A peer with such clients asks this node to wait on.
+    let is_follow_up = matches!(requester, Requester::Peer(..))
+        && commit.lifecycle == Lifecycle::Keep
+        && commit.edits.is_empty();
+    (cluster.has_clients_without_tokens() || is_follow_up)
         && commit.level == Ack::All
         && !is_own_logout
         && !is_exempt(commit)

@@ -302,17 +302,24 @@ impl Liveness {
         }
     }
 
-    /// Asks a process for a heartbeat. True if it is not connected, or if it has left an earlier call
-    /// unanswered for as long as a write would wait (rule C1).
-    pub fn misses_probe(&mut self, process: Incarnation, round_trip_ms: u64, now: Time) -> bool {
-        let found = self.peers.iter_mut().find(|(_, peer)| peer.incarnation == process);
-        let Some((name, peer)) = found else { return true };
-        if peer.probed.is_none() {
-            let probe = Heartbeat { sent: now, echo: None };
-            self.events.push_back(LivenessEvent::Send(name.clone(), probe));
+    /// Asks a process for a heartbeat, unless it has left an earlier probe unanswered.
+    pub fn probe(&mut self, process: Incarnation, now: Time) {
+        for (name, peer) in &mut self.peers {
+            if peer.incarnation == process && peer.probed.is_none() {
+                peer.probed = Some(now);
+                let probe = Heartbeat { sent: now, echo: None };
+                self.events.push_back(LivenessEvent::Send(name.clone(), probe));
+            }
         }
-        let probed = *peer.probed.get_or_insert(now);
-        now.since(probed) >= STALLED_MS + STALLED_ROUND_TRIPS * round_trip_ms
+    }
+
+    /// Probes a process. True if it is not connected, or if it has left a probe unanswered for as
+    /// long as a write would wait (rule C1).
+    pub fn misses_probe(&mut self, process: Incarnation, round_trip_ms: u64, now: Time) -> bool {
+        self.probe(process, now);
+        let peer = self.peers.values().find(|peer| peer.incarnation == process);
+        let probed = peer.and_then(|peer| peer.probed);
+        probed.is_none_or(|at| now.since(at) >= STALLED_MS + STALLED_ROUND_TRIPS * round_trip_ms)
     }
 
     /// Sends heartbeats and suspects silent peers. Call it every [`TICK_MS`] milliseconds, or at

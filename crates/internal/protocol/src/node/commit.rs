@@ -366,11 +366,14 @@ impl Node {
         now: Time,
     ) {
         let key = commit.key;
-        let deadline = self.ack_deadline(requester, now);
+        let is_guarded = is_guarded(&self.cluster, requester, commit);
+        let wait_ms =
+            if is_guarded { self.options.guarded_wait_ms() } else { self.options.ack_timeout_ms };
+        let deadline = self.ack_deadline(requester, wait_ms, now);
         let mut pending_commit =
             PendingCommit::new(requester, target, version, commit.level, deadline);
         pending_commit.required = required_level(&self.options, commit);
-        pending_commit.is_guarded = is_guarded(&self.cluster, requester, commit);
+        pending_commit.is_guarded = is_guarded;
         let quorum = Quorum::of(&self.cluster);
         if let Some((requester, outcome)) = self.pending_commits.add(key, pending_commit, quorum) {
             return self.answer(requester, outcome);
@@ -420,6 +423,9 @@ impl Node {
     /// answer.
     pub(super) fn tick_pending_commits(&mut self, now: Time) {
         self.release_sign_ins(now);
+        for peer in Vec::from_iter(self.overdue_peers(now).filter(|peer| peer.has_timed_out)) {
+            self.cluster.give_up_owner(peer.process);
+        }
         let quorum = Quorum::of(&self.cluster);
         let done = self.pending_commits.expire(now, quorum, |key, pending_commit| {
             !may_still_acknowledge(&self.cluster, &self.outbox, key, pending_commit, now)

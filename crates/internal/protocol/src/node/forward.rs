@@ -4,8 +4,8 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{
-    ForwardState, OutgoingCommit, Requester, ends_without_copy, is_guarded, may_begin,
-    next_coordinator, skips_owner,
+    ForwardState, Requester, ends_without_copy, is_guarded, may_begin, next_coordinator,
+    skips_owner,
 };
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
@@ -33,7 +33,7 @@ impl Node {
     pub fn handle_ended(&mut self, peer: Incarnation) {
         let answers = self.forwarded_commits.give_up(|outgoing| outgoing.target == Some(peer));
         self.events.extend(answers);
-        self.cluster.stop_awaiting(peer);
+        self.cluster.note_ended(peer);
     }
 
     /// Has another owner execute the commit.
@@ -65,12 +65,6 @@ impl Node {
         let Some(outgoing) = self.forwarded_commits.get(number) else {
             return;
         };
-        if let Some(receipt) = &outgoing.early_answer {
-            if let Some(outcome) = self.review_early_answer(outgoing, receipt, now) {
-                self.finish_forward(number, outcome);
-            }
-            return;
-        }
         let deadline = outgoing.deadline;
         if deadline <= now {
             return self.finish_forward(number, outgoing.failure());
@@ -124,34 +118,29 @@ impl Node {
         }
     }
 
-    /// The outcome of a commit that some owner lacks; `None` while that owner may still trust its
-    /// copy. The executor does not wait for that if the deadline is short, or if it has no clients
-    /// without tokens itself.
+    /// The executor has answered although an owner lacks the commit, perhaps because the deadline was
+    /// short. If that owner may still trust its copy, the executor is asked to wait on.
     // Rules ack-level (C1), confirm-with-witness (C3).
-    fn review_early_answer(
-        &self,
-        outgoing: &OutgoingCommit,
-        receipt: &CommitReceipt,
+    fn handle_early_answer(
+        &mut self,
+        executor: Incarnation,
+        number: u64,
+        receipt: CommitReceipt,
         now: Time,
-    ) -> Option<CommitOutcome> {
+    ) {
+        let Some(outgoing) = self.forwarded_commits.get(number) else { return };
         let cluster = &self.cluster;
-        if is_guarded(cluster, Requester::Local(outgoing.ticket), &outgoing.commit) {
-            let may_trust_copy = |owner| {
-                Some(owner) != outgoing.target
-                    && cluster.is_reachable(owner)
-                    && !cluster.is_given_up(owner)
-            };
-            if now.since(outgoing.first_sent) < self.options.ack_timeout_ms
-                && cluster.placement.owners(outgoing.commit.key.slot()).any(may_trust_copy)
-            {
-                return None;
-            }
-            // The executor is a witness too.
-            if usize::from(receipt.report.got) + 1 < cluster.needed_witnesses() {
-                return Some(CommitOutcome::Unknown);
-            }
+        let may_trust_copy = |owner| owner != executor && cluster.may_trust_its_copies(owner, now);
+        let wait_until = outgoing.first_sent.plus(self.options.guarded_wait_ms());
+        let must_wait = is_guarded(cluster, Requester::Local(outgoing.ticket), &outgoing.commit)
+            && cluster.placement.owners(outgoing.commit.key.slot()).any(may_trust_copy);
+        if !must_wait || wait_until <= now {
+            return self.finish_forward(number, CommitOutcome::Done(receipt));
         }
-        Some(CommitOutcome::Done(receipt.clone()))
+        let deadline = wait_until.plus(FORWARD_RETRY_MS);
+        if let Some(number) = self.forwarded_commits.follow_up(number, receipt, deadline) {
+            self.send_forward(number, executor, now);
+        }
     }
 
     /// Probes the owners. The edits go to the first that answers, and never to another afterwards.
@@ -241,8 +230,8 @@ impl Node {
     /// When a commit stops waiting for acknowledgements. A forwarded one stops before its sender
     /// gives up: a later answer would make an applied commit look like a failure.
     // Rule ack-level (C1).
-    pub(super) fn ack_deadline(&self, requester: Requester, now: Time) -> Time {
-        let deadline = now.plus(self.options.ack_timeout_ms);
+    pub(super) fn ack_deadline(&self, requester: Requester, wait_ms: u64, now: Time) -> Time {
+        let deadline = now.plus(wait_ms);
         let Requester::Peer(peer, request) = requester else { return deadline };
         self.forwarded_commits.answer_by(peer, request).map_or(deadline, |by| by.min(deadline))
     }
@@ -277,13 +266,15 @@ impl Node {
         let Some(outgoing) = self.forwarded_commits.get_mut(request) else {
             return;
         };
-        if outgoing.target != Some(from) || outgoing.early_answer.is_some() {
+        if outgoing.target != Some(from) {
             return;
+        }
+        if let Some(outcome) = outgoing.outcome_after_follow_up(outcome.as_ref()) {
+            return self.finish_forward(request, outcome);
         }
         match outcome {
             Some(CommitOutcome::Done(receipt)) if !receipt.report.is_reached() => {
-                outgoing.early_answer = Some(receipt);
-                self.advance_forward(request, now);
+                self.handle_early_answer(from, request, receipt, now);
             }
             Some(outcome) => self.finish_forward(request, outcome),
             // Rule requests-outlast-removal (V15): this node waits for the copy itself. Unlike

@@ -6,7 +6,7 @@ use session::{Incarnation, SessionKey, Time};
 use super::Node;
 use crate::cluster::ReasonToAsk;
 use crate::event::{Event, TrustChange};
-use crate::liveness::ClockState;
+use crate::liveness::{ClockState, HEARTBEAT_LATE_MS};
 use crate::message::Lane;
 use crate::store::Store;
 use crate::unavailable::Claim;
@@ -64,6 +64,9 @@ impl<'a> OwnCopies<'a> {
 pub struct OverduePeer {
     /// Its process, which may have ended.
     pub process: Incarnation,
+    /// True if it must be asked for a heartbeat now. After a cut that was too short for the peer to
+    /// notice, QUIC would repeat the write only with the next regular one.
+    pub needs_probe: bool,
     /// True once a write has waited for it in full: call [`Node::give_up_owner`] on all shards.
     pub has_timed_out: bool,
 }
@@ -102,11 +105,17 @@ impl Node {
             let waited_ms = outbox.unanswered_ms(heard, now).unwrap_or(0);
             let is_overdue = waited_ms >= outbox.stalled_ms()
                 || self.cluster.is_in_silence() && now.since(heard) >= outbox.stalled_ms();
-            let has_timed_out = waited_ms >= self.options.ack_timeout_ms;
-            is_overdue.then_some(OverduePeer { process, has_timed_out })
+            let needs_probe = waited_ms >= HEARTBEAT_LATE_MS;
+            let has_timed_out = waited_ms >= outbox.with_round_trips(self.options.ack_timeout_ms)
+                && !self.cluster.may_be_cut_off_since(heard);
+            is_overdue.then_some(OverduePeer { process, needs_probe, has_timed_out })
         });
         let coordinators = self.silent_coordinators(now);
-        owners.chain(coordinators.map(|process| OverduePeer { process, has_timed_out: false }))
+        owners.chain(coordinators.map(|process| OverduePeer {
+            process,
+            needs_probe: false,
+            has_timed_out: false,
+        }))
     }
 
     /// A write has waited for this owner in full, so the owner doubts its copies by now. No further
@@ -163,7 +172,7 @@ impl Node {
         if self.cluster.may_have_missed_writes(now) {
             self.pending_reads.postpone(pause_ms, now);
         }
-        self.pending_commits.wait_anew(now.plus(self.options.ack_timeout_ms));
+        self.pending_commits.wait_anew(now.plus(self.options.guarded_wait_ms()));
         self.report_trust(TrustChange::Resumed);
     }
 
@@ -199,6 +208,6 @@ impl Node {
     // Rule catch-up-after-silence (N7).
     fn begin_catching_up(&mut self, now: Time) {
         self.repair.outdate_rounds();
-        self.pending_commits.wait_anew(now.plus(self.options.ack_timeout_ms));
+        self.pending_commits.wait_anew(now.plus(self.options.guarded_wait_ms()));
     }
 }

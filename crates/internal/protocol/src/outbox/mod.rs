@@ -479,7 +479,12 @@ impl PeerOutbox {
 
     /// After this many milliseconds without an answer, requests stop waiting for the peer.
     pub(crate) const fn stalled_ms(&self) -> u64 {
-        STALLED_MS.saturating_add(self.round_trip_ms.saturating_mul(STALLED_ROUND_TRIPS))
+        self.with_round_trips(STALLED_MS)
+    }
+
+    /// A wait for an answer, prolonged for a distant peer.
+    pub(crate) const fn with_round_trips(&self, wait_ms: u64) -> u64 {
+        wait_ms.saturating_add(self.round_trip_ms.saturating_mul(STALLED_ROUND_TRIPS))
     }
 
     /// The version of the session that is on its way to the peer.

@@ -146,7 +146,7 @@ impl ReadContext<'_> {
         }
         // The answers for a user have no sessions to merge, so only a comparison can help.
         doubt == Some(ReasonToAsk::MayWithdraw)
-            || self.cluster.may_have_been_replaced(now)
+            || self.cluster.may_have_been_replaced(|peer| read.has_answered(peer), now)
             || holders.any(|holder| {
                 is_unanswered(holder)
                     || read.is_for_user() && self.cluster.awaits_comparison_with(holder)

@@ -6,7 +6,7 @@ use protocol::{Ack, Commit, KeyRange, OpenOutcome, TrustChange};
 use session::Edit;
 use session::reserved::{EXPIRES_AT, NAMESPACE};
 
-use crate::support::{Net, is_replication, key, name, set};
+use crate::support::{Net, is_repair, is_replication, key, name, set};
 
 /// The shortest silence that a node always notices.
 const SILENCE_MS: u64 = 2 * HEARTBEAT_MS;
@@ -236,4 +236,17 @@ fn a_read_outlasts_the_pauses_of_its_node() {
         net.run_ms(HEARTBEAT_MS);
     }
     assert!(matches!(net.hosts[0].opened[&ticket], OpenOutcome::Session { .. }));
+}
+
+/// The last two nodes stall in turn, so that no comparison is answered before the next pause.
+#[test]
+fn the_answer_to_a_read_shows_that_its_node_was_not_replaced() {
+    let mut net = Net::with_session(2);
+    net.hosts.iter_mut().for_each(|host| host.is_paused = true);
+    net.run_ms(3_000);
+    net.hosts.iter_mut().for_each(|host| host.is_paused = false);
+    net.lose(is_repair);
+    let ticket = net.ask_open(0, key(1), None);
+    net.run_ms(TICK_MS);
+    assert!(matches!(net.hosts[0].opened.get(&ticket), Some(OpenOutcome::Session { .. })));
 }

@@ -1,11 +1,13 @@
 //! Writes of clients without tokens, while an owner or this node is silent.
 
 use protocol::limits::{
-    FORWARD_RETRY_MS, HEARTBEAT_MS, STALLED_MS, SUSPECT_MS, TICK_MS, WITNESS_WAIT_MS,
+    FORWARD_RETRY_MS, HEARD_OWNER_WAIT_MS, HEARTBEAT_MS, STALLED_MS, SUSPECT_MS, TICK_MS,
+    WITNESS_WAIT_MS,
 };
 use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, Ticket, UnavailableReason};
 use session::{Edit, SessionKey};
 
+use crate::support::membership::few_shards;
 use crate::support::{Net, key, name, set};
 
 /// The default of `replication.ack_timeout`.
@@ -83,6 +85,94 @@ fn check_forwarded_write(hosts_with_port: &[usize], timeout_ms: u64) {
     assert!(has_write(&net.opened(1, read)));
 }
 
+/// Hosts 0 and 1 of three own the session, and the writes of host 0 do not arrive. Host 1 hears its
+/// peers, so it doubts nothing.
+fn with_slow_owner() -> (Net, SessionKey) {
+    let mut net = Net::agreed_with(3, 2, 0, |options| {
+        few_shards(options);
+        options.ack_timeout_ms = ACK_TIMEOUT_MS;
+        options.has_reliable_lanes = true;
+    });
+    let key = net.key_owned_by(&[0, 1]);
+    net.create(0, key);
+    net.settle();
+    (0..3).for_each(|host| need_peers(&mut net, host, 1));
+    net.run_ms(HEARTBEAT_MS);
+    net.lose_sessions_to(1);
+    (net, key)
+}
+
+/// Tests rule confirm-with-witness (C3), on the owner and on a node that forwards the write.
+#[test]
+fn a_write_fails_if_the_only_node_that_has_it_is_cut_off_during_the_wait() {
+    for host in [0, 2] {
+        for cut_after_ms in (TICK_MS..ACK_TIMEOUT_MS).step_by(TICK_MS as usize) {
+            let (mut net, key) = with_slow_owner();
+            let ticket = write_within(&mut net, host, key, 2 * FORWARD_RETRY_MS);
+            net.run_ms(cut_after_ms);
+            net.inject(2, 0, Message::Pull);
+            net.isolate(0);
+            let outcome = net.outcome(host, ticket);
+            assert_eq!(outcome, CommitOutcome::Unknown, "host {host}, {cut_after_ms} ms");
+        }
+    }
+}
+
+/// Tests rule confirm-with-witness (C3): the slow owner hears the witness, so it doubts nothing.
+#[test]
+fn a_node_that_is_cut_off_confirms_no_write_that_an_owner_lacks() {
+    let mut net = guarded(3);
+    net.lose_sessions_to(2);
+    let ticket = write(&mut net, 0);
+    net.run_ms(HEARTBEAT_MS);
+    net.isolate(0);
+    assert_eq!(net.outcome(0, ticket), CommitOutcome::Unknown);
+}
+
+/// Tests rule ack-level (C1): a slow owner fails no write.
+#[test]
+fn bound_heard_owner_wait_ms() {
+    for host in [0, 2] {
+        let (mut net, key) = with_slow_owner();
+        let ticket = write_within(&mut net, host, key, 2 * FORWARD_RETRY_MS);
+        net.run_ms(ACK_TIMEOUT_MS + HEARD_OWNER_WAIT_MS - TICK_MS);
+        assert!(is_waiting(&net, host, ticket), "host {host}");
+        net.run_ms(3 * TICK_MS);
+        assert!(matches!(net.hosts[host].committed[&ticket], CommitOutcome::Done(_)));
+    }
+}
+
+/// Tests rule ack-level (C1).
+#[test]
+fn a_forwarded_write_ends_when_a_slow_owner_has_it() {
+    let (mut net, key) = with_slow_owner();
+    let ticket = write_within(&mut net, 2, key, 2 * FORWARD_RETRY_MS);
+    net.run_ms(2 * FORWARD_RETRY_MS);
+    net.lose_nothing();
+    net.set_link(0, 1, true);
+    net.run_ms(TICK_MS);
+    let outcome = &net.hosts[2].committed[&ticket];
+    assert!(matches!(outcome, CommitOutcome::Done(it) if it.report.got == 1), "{outcome:?}");
+}
+
+/// Tests rule ack-level (C1): after a cut, a suspicion may begin when the owner has caught up.
+#[test]
+fn a_write_waits_for_a_suspected_owner_that_was_just_heard() {
+    for has_ended in [false, true] {
+        let mut net = guarded(3);
+        net.run_ms(HEARTBEAT_MS);
+        net.set_link(0, 1, false);
+        if has_ended {
+            let owner = net.incarnation(0);
+            net.drive(1, |node| node.handle_ended(owner));
+        }
+        let ticket = write(&mut net, 1);
+        net.run_ms(2 * TICK_MS);
+        net.set_link(0, 1, true);
+        assert_eq!(net.done(1, ticket).report.got, if has_ended { 1 } else { 2 });
+    }
+}
+
 /// Tests rule confirm-with-witness (C3).
 #[test]
 fn the_repetition_of_a_failed_write_fails_too() {
@@ -133,7 +223,7 @@ fn bound_witness_wait_ms() {
     let mut net = guarded(3);
     net.isolate(0);
     let ticket = write(&mut net, 0);
-    net.run_ms(ACK_TIMEOUT_MS + WITNESS_WAIT_MS - TICK_MS);
+    net.run_ms(ACK_TIMEOUT_MS + HEARD_OWNER_WAIT_MS + WITNESS_WAIT_MS - TICK_MS);
     assert!(is_waiting(&net, 0, ticket));
     net.run_ms(2 * TICK_MS);
     assert_eq!(net.hosts[0].committed[&ticket], CommitOutcome::Unknown);

@@ -68,6 +68,9 @@ impl Driver {
             true => Time(u64::MAX),
             false => self.clock.now().plus(CLOSED_PORT_VALID_MS),
         };
+        if let Some(process) = member.0.parse().ok().and_then(|it| self.peers.incarnation_of(&it)) {
+            self.call_all(|node, _| node.handle_ended(process));
+        }
         self.note_ended(member, until);
     }
 

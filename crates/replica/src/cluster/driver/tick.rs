@@ -56,6 +56,7 @@ impl Driver {
         let round_trips: Vec<_> =
             traffic.iter().filter_map(|it| self.round_trip_ms(&it.peer)).collect();
         let mut overdue = BTreeSet::new();
+        let mut to_probe = BTreeSet::new();
         let mut timed_out = BTreeSet::new();
         self.call_all(|node, now| {
             for &(peer, ms) in &round_trips {
@@ -64,9 +65,13 @@ impl Driver {
             node.handle_tick(now);
             for peer in node.overdue_peers(now) {
                 overdue.insert(peer.process);
+                to_probe.extend(peer.needs_probe.then_some(peer.process));
                 timed_out.extend(peer.has_timed_out.then_some(peer.process));
             }
         });
+        for owner in to_probe {
+            self.with_cluster(|cluster, now| cluster.liveness.probe(owner, now));
+        }
         // Rule ack-level (C1): the next step of a command may be in another shard.
         for owner in timed_out {
             self.call_all(|node, _| node.give_up_owner(owner));
