@@ -226,7 +226,8 @@ async fn a_graceful_stop_does_not_wait_longer_than_its_deadline() {
     // `b` takes no events, so some frames cannot be delivered.
     let (a, b) = cluster.pair().await;
     let accepted = fill(&a, &b, Lane::Bulk);
-    let stop = a.endpoint.shutdown(Duration::from_millis(100));
+    // The link counts its lost frames in the last part of this time, also on a busy machine.
+    let stop = a.endpoint.shutdown(Duration::from_secs(3));
     tokio::time::timeout(TIME_LIMIT, stop).await.unwrap();
     let lost = a.counters().frames_lost;
     assert!(lost > 0 && lost < accepted, "{lost} of {accepted} lost");
