@@ -158,13 +158,18 @@ impl Cluster {
         self.trust.has_unnoticed_silence(now)
     }
 
-    /// True if a peer may have no reason yet to doubt its copies. A suspicion is not enough: after a
-    /// cut, its heartbeats may return later than its messages.
+    /// True if a peer runs, even if it is suspected: after a cut, its heartbeats may return later than
+    /// its messages.
+    pub(crate) fn was_just_heard(&self, peer: Incarnation, now: Time) -> bool {
+        let heard = self.peers.get(&peer).filter(|it| !it.has_ended).and_then(|it| it.heard);
+        heard.is_some_and(|at| now.since(at) <= HEARTBEAT_LATE_MS)
+    }
+
+    /// True if a peer may have no reason yet to doubt its copies.
     // Rule ack-level (C1).
     pub(crate) fn may_trust_its_copies(&self, peer: Incarnation, now: Time) -> bool {
-        let Some(peer) = self.peers.get(&peer).filter(|it| !it.has_ended) else { return false };
-        let was_just_heard = peer.heard.is_some_and(|at| now.since(at) <= HEARTBEAT_LATE_MS);
-        was_just_heard || peer.silent_since.is_none() && !peer.is_given_up
+        let is_awaited = self.peers.get(&peer).is_some_and(|it| !it.is_given_up && !it.has_ended);
+        self.was_just_heard(peer, now) || is_awaited && self.is_reachable(peer)
     }
 
     /// True if a peer that was last `heard` then may only seem silent, because this node has been cut

@@ -136,8 +136,11 @@ impl ReadContext<'_> {
             return false;
         }
         let mut holders = self.cluster.possible_holders(read.key.slot());
-        let is_unanswered =
-            |holder| self.cluster.is_reachable(holder) && !read.has_answered(holder);
+        let is_unanswered = |holder| {
+            let may_answer =
+                self.cluster.is_reachable(holder) || self.cluster.was_just_heard(holder, now);
+            may_answer && !read.has_answered(holder)
+        };
         if doubt.is_none() {
             // A holder that is silent for so long is about to be suspected.
             return read.has_stale_answer()

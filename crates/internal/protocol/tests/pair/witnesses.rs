@@ -173,6 +173,21 @@ fn a_write_waits_for_a_suspected_owner_that_was_just_heard() {
     }
 }
 
+/// Tests rule catch-up-after-silence (N7): the other owner has missed the write.
+#[test]
+fn a_read_waits_for_a_suspected_owner_that_was_just_heard() {
+    let (mut net, key) = with_slow_owner();
+    net.hosts[1].is_paused = true;
+    let ticket = write_within(&mut net, 0, key, 2 * FORWARD_RETRY_MS);
+    net.done(0, ticket);
+    net.hosts[1].is_paused = false;
+    net.set_link(0, 2, false);
+    let read = net.ask_open(2, key, None);
+    net.run_ms(2 * TICK_MS);
+    net.set_link(0, 2, true);
+    assert!(has_write(&net.opened(2, read)));
+}
+
 /// Tests rule confirm-with-witness (C3).
 #[test]
 fn the_repetition_of_a_failed_write_fails_too() {
