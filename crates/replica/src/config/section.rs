@@ -96,7 +96,7 @@ pub struct ReplicationSection {
     pub copies: Copies,
     /// Which acknowledgements a commit waits for.
     pub ack: Ack,
-    /// Longest wait for acknowledgements. The commit then reports those it has.
+    /// How long a commit waits for acknowledgements. It then reports those it has.
     pub ack_timeout: Duration,
     /// True if a commit that misses the level `ack` fails instead.
     pub ack_required: bool,

@@ -80,8 +80,8 @@ impl OutgoingCommit {
     ) -> Option<CommitOutcome> {
         let mut receipt = self.early_answer.clone()?;
         match answer {
-            Some(CommitOutcome::Done(later)) if later.report.is_reached() => {
-                receipt.report.got = receipt.report.asked;
+            Some(CommitOutcome::Done(later)) if later.report.got > receipt.report.got => {
+                receipt.report = later.report;
             }
             // A target that refuses has handed the session over.
             Some(CommitOutcome::Done(_)) | None => {}
