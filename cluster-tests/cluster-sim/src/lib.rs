@@ -37,6 +37,7 @@ mod costs;
 mod crowd;
 mod deployments;
 mod excuses;
+mod key_races;
 mod key_storm;
 mod means;
 mod misconfigurations;

@@ -9,9 +9,6 @@ use super::burst::{Call, History};
 use super::excuses::Excuses;
 use super::workloads::{Effect, Workload};
 
-/// Up to this sum, `INCR` gives each client another reply.
-const EXACT_SUM_MAX: usize = 20;
-
 /// A violation lists the whole history.
 pub(super) fn check(history: &History, excuses: Excuses) -> Result<()> {
     let History { workload, creations, .. } = history;
@@ -171,9 +168,8 @@ impl Checker<'_> {
             }
         }
         sums.sort_unstable();
-        let exact = Vec::from_iter(sums.iter().copied().filter(|sum| *sum <= EXACT_SUM_MAX));
-        let gaps = (1..=sums.len().min(EXACT_SUM_MAX)).filter(|sum| !exact.contains(sum)).count();
-        ensure!(exact.is_sorted_by(|a, b| a < b) && gaps <= failures, "the sums are {sums:?}");
+        let gaps = (1..=sums.len()).filter(|sum| !sums.contains(sum)).count();
+        ensure!(sums.is_sorted_by(|a, b| a < b) && gaps <= failures, "the sums are {sums:?}");
         Ok(())
     }
 

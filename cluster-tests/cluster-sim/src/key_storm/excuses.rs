@@ -17,8 +17,6 @@ const NOTICED_PAUSE: Duration = SECOND;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excuses {
     pub(super) mode: Mode,
-    /// True if a lease can take more than a second to visit all nodes.
-    pub(super) is_far: bool,
     pub(super) disruption: Option<Disruption>,
 }
 
@@ -96,11 +94,9 @@ impl Excuses {
         let names = ["DEL", "HDEL", "HINCRBY", "INCR", "SADD", "SREM"];
         let may_proceed = names.iter().any(|name| call.commands.starts_with(name));
         let may_have_given_up = may_proceed && self.end_of(call) > call.sent + SECOND;
-        let Some(Disruption { fault, ended, .. }) = self.disruption_of(call) else {
-            return self.is_far && may_have_given_up;
-        };
+        let Some(Disruption { fault, ended, .. }) = self.disruption_of(call) else { return false };
         match fault {
-            // A crash delays commands at any distance. The restart is a join.
+            // The restart is a join.
             Fault::Crash => may_have_given_up || self.end_of(call) >= ended,
             // Lost packets make a node seem frozen.
             Fault::Pause | Fault::Loss | Fault::Join | Fault::Leave => true,

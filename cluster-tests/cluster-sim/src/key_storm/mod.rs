@@ -99,19 +99,14 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
         let start = fault_start + up_to(length);
         bursts.push(Burst { workload: &LOGIN, creation: Some(start), start, length: spread });
     }
-    // A node without a copy needs up to eight round trips, so nearer links have the same effect.
-    let most_nodes = nodes as u32 + u32::from(fault == Fault::Join);
-    let round_trip = 2 * delay + link.jitter;
-    let is_far =
-        is_far || (cluster.mode == Mode::PrimaryBackup && 8 * most_nodes * round_trip > SECOND);
-    let excuses = Excuses { mode: cluster.mode, is_far, disruption: None };
+    let excuses = Excuses { mode: cluster.mode, disruption: None };
     round(cluster, &bursts, || {
         sleep(fault_start);
         Ok(Excuses { disruption: Some(fault.inject(cluster, link, length)?), ..excuses })
     })?;
     tracing::info!("the fault is over");
     round(cluster, &first_bursts(spread), || Ok(excuses))?;
-    races::run(cluster, round_trip)
+    races::run(cluster, 2 * delay + link.jitter)
 }
 
 /// One burst of each workload, which begins with the round and lasts up to `spread`.

@@ -236,7 +236,11 @@ impl Limiter {
     /// The number of this attempt. It passes if that is within the limit.
     async fn count(self, keys: &Keyspace, key: Key<'_>) -> Result<i64> {
         if self == Self::Increment {
-            return Ok(keys.for_clients().add_integer(key, None, 1).await?);
+            // As the port runs a command.
+            let command = keys.for_clients().for_command(tokio::time::Instant::now(), true);
+            let count = command.add_integer(key, None, 1).await?;
+            command.confirm_edits().await?;
+            return Ok(count);
         }
         // Twenty writes in a row can take `resp.wait_max`. The last attempts may get `LOADING`, after
         // which a client sends them again.

@@ -42,7 +42,7 @@ use anyhow::Result;
 use clap::builder::PossibleValue;
 
 use crate::cluster::Cluster;
-use crate::{deployments, key_storm, misconfigurations, storm};
+use crate::{deployments, key_races, key_storm, misconfigurations, storm};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
@@ -223,6 +223,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "earlier-stop", run: outages::earlier_stop_is_faster },
     Scenario { name: "wrong-clock-at-boot", run: outages::wrong_clock_at_boot },
     Scenario { name: "keys-storm", run: key_storm::run },
+    Scenario { name: "keys-races", run: key_races::run },
     Scenario { name: "keys-set-aside", run: keys::delete_while_set_aside },
     Scenario { name: "keys-owners-change", run: keys::owners_change },
     Scenario { name: "keys-locks", run: keys::locks },

@@ -71,9 +71,8 @@ struct Scope {
     turns: scope::command::TurnPolicy,
     /// See [`Keyspace::taking_over_if`].
     takes_over: bool,
-    /// True if a new lease waits only for its first owner. A crash of that owner may lose the
-    /// lease.
-    skips_backups: bool,
+    /// See [`Keyspace::proceeding_if`].
+    may_proceed: bool,
     /// True while the handle takes the turns of several keys.
     has_several_keys: bool,
     command: Option<Arc<scope::command::CommandState>>,
@@ -93,6 +92,7 @@ struct Inner<H: Host> {
     /// owners have acknowledged its write, unless that write is deferred.
     additions: Vec<Mutex<()>>,
     queues: atomicity::turns::Queues<H>,
+    intents: records::intents::Intents<H>,
     snapshots: records::snapshots::Snapshots,
     /// When an owner has last refused a write for lack of memory.
     last_full: parking_lot::Mutex<Option<Instant>>,
@@ -142,6 +142,7 @@ impl<H: Host> Keyspace<H> {
             is_final: Box::new(is_final),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: atomicity::turns::Queues::default(),
+            intents: records::intents::Intents::default(),
             snapshots: records::snapshots::Snapshots::default(),
             last_full: None.into(),
             yielded: atomicity::leases::YieldedLeases::default(),

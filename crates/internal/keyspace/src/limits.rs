@@ -140,7 +140,7 @@ pub(crate) const LEASE_POLL_DIVISOR: u32 = 16;
 pub(crate) const SHARED_LEASE_CREATIONS: u32 = 10;
 
 /// The first lease of a burst is shared for this many creation times, even if other nodes wait. So
-/// the winners are decided before the commands on those nodes give up waiting for their turns.
+/// the winners are decided early, and the commands on those nodes need no turns.
 pub(crate) const FIRST_LEASE_CREATIONS: u32 = 4;
 
 /// A wanted lease lasts this many creation times: its creation, a snapshot, a commit and its end.
@@ -166,18 +166,20 @@ pub(crate) const GROUP_DELAY_DIVISOR: u32 = 16;
 /// with 100 ms all must fit into the default of `resp.wait_max`. Locks and limiters have at most five.
 pub const TURNS_MAX: usize = 8;
 
-/// An addition takes a turn only while its counter is nearer to zero than this many times the
-/// amount. Limits for logins are no higher. A busy counter soon passes this bound, and then needs
-/// no lease.
-pub(crate) const EXACT_ADDITIONS_MAX: u128 = 20;
-
-/// A deletion or an addition waits this long for its turn, and then goes on without it. The wait is
-/// a part of `resp.wait_max`.
+/// While a member is silent, a command such as `DEL` waits this long for its turn, and then goes on
+/// without it. A write waits as long for a silent owner.
 pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A deletion or an addition waits for at most `resp.wait_max` divided by this, so that time is
-/// left for its write.
+/// That wait is at most `resp.wait_max` divided by this, so that time is left for the write.
 pub(crate) const CLAIM_WAIT_DIVISOR: u32 = 2;
+
+/// A member counts as silent after so many looks in a row. One look could follow a pause of this
+/// node, and precede the answer that has arrived meanwhile.
+pub(crate) const SILENT_LOOKS_MIN: u32 = 2;
+
+/// Life of an intent in milliseconds. Scripts begin under it for half of that time, so it outlasts
+/// each script of up to 30 s. An intent that is left behind only makes commands take turns.
+pub(crate) const INTENT_MS: u64 = MINUTE_MS;
 
 /// A command that adds or removes members skips its turn if it has queued this long, and its node
 /// has neither a copy nor snapshots. On a busy connection, the replies for sessions wait behind it.

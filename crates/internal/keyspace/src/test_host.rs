@@ -34,6 +34,7 @@ pub(crate) struct TestHost {
     evicts_keys: bool,
     /// If false, this handle must fetch the records.
     pub(crate) has_copies: bool,
+    pub(crate) has_silent_member: bool,
     /// The number of edits in each commit for which a command has waited.
     pub(crate) commits: Arc<Mutex<Vec<usize>>>,
     /// How often a handle has fetched records.
@@ -75,6 +76,7 @@ impl TestHost {
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
             has_copies: true,
+            has_silent_member: false,
             commits: Arc::default(),
             fetches: Arc::default(),
             stale_page: Arc::default(),
@@ -267,6 +269,10 @@ impl Host for TestHost {
 
     fn misses_probe(&self, _: Incarnation) -> bool {
         false
+    }
+
+    fn has_silent_member(&self) -> bool {
+        self.has_silent_member
     }
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {

@@ -19,7 +19,11 @@ pub(crate) async fn run(
         SortedSetCommand::Add(..) if shared.discarded.matches(key.name) => Reply::Integer(0),
         SortedSetCommand::Add(scores, options) => {
             let scores: Vec<_> = scores.iter().map(|(member, it)| (&member[..], it.0)).collect();
-            let only = ScoreIf { member: condition(options.condition), order: options.order };
+            let only = ScoreIf {
+                member: condition(options.condition),
+                order: options.order,
+                counts_changed: options.counts_changed,
+            };
             let counts = keys.set_scores(key, &scores, only).await?;
             Reply::count(counts.added + if options.counts_changed { counts.changed } else { 0 })
         }

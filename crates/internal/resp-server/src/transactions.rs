@@ -1,10 +1,10 @@
 //! What the commands between `MULTI` and `EXEC` need beyond running like a pipeline: the turn of a
-//! key that they read and write, and the expiry that they are about to give a key.
+//! key that they use in several steps, and the expiry that they are about to give a key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keyspace::{Batch, Key, KeyspaceError};
+use keyspace::{Batch, Key, KeyspaceError, TURNS_MAX};
 use replica::Replica;
 use replica::keyspace::Keyspace;
 use resp::{Command, Condition, ConnectionCommand, Expiry, KeyCommand};
@@ -29,7 +29,10 @@ struct Transaction {
     expiries: Vec<(Name, Expiry)>,
     /// True if all its writes are deletions. They run even if the turns do not come.
     only_deletes: bool,
-    is_limiter: bool,
+    /// True if it ends the lease of a silent node.
+    takes_over: bool,
+    /// True if it runs without its turns while a node is silent.
+    may_proceed: bool,
     /// The first command begins the batch.
     batch: OnceCell<keyspace::Result<Mutex<Batch<Replica>>>>,
 }
@@ -41,8 +44,23 @@ struct KeyUse {
     commands: usize,
     is_read: bool,
     is_written: bool,
+    /// True if a write would take a turn if it came alone.
+    is_deciding: bool,
+    is_prolonged: bool,
     /// The last command that sets an expiry after a write: its position, and that expiry.
     last_expiry: Option<(usize, Expiry)>,
+}
+
+impl KeyUse {
+    /// Stores read or write a session and extend its life. That decides nothing, and must be fast.
+    const fn needs_turn(&self) -> bool {
+        self.commands > 1 || (self.is_deciding && self.is_prolonged)
+    }
+
+    /// True if two clients could read the same value, and both act on it.
+    const fn depends_on_turn(&self) -> bool {
+        self.is_read && self.is_written && (self.commands > 1 || self.is_deciding)
+    }
 }
 
 /// One part for each command, or none if the commands can run as they would alone. A command is
@@ -51,6 +69,10 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     let uses = uses_of(database, commands);
     // The first write may fail, and the next one needs its expiry.
     let has_repeated_write = uses.values().any(|it| it.is_written && it.commands > 1);
+    let has_write = uses.values().any(|it| it.is_written);
+    let may_proceed = !uses.values().any(KeyUse::depends_on_turn)
+        && commands.iter().flatten().all(|command| command.script().is_none());
+    let mut relied_on = Vec::new();
     let mut turns = Vec::new();
     let mut other_written = Vec::new();
     let mut expiries = Vec::new();
@@ -60,12 +82,19 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
             sets_last_expiry[position] = true;
             expiries.push((name.clone(), expiry));
         }
-        if key_use.is_written && key_use.is_read && key_use.commands > 1 {
+        if key_use.needs_turn() && key_use.depends_on_turn() {
+            relied_on.push(name);
+        } else if key_use.needs_turn() {
             turns.push(name);
         } else if key_use.is_written {
             other_written.push(name);
         }
     }
+    // With more keys, some would get no turn at all. So each command takes its own.
+    if relied_on.is_empty() && turns.len() + other_written.len() > TURNS_MAX {
+        turns.clear();
+    }
+    turns.splice(..0, relied_on);
     if turns.is_empty() && expiries.is_empty() && !has_repeated_write {
         return Vec::new();
     }
@@ -75,9 +104,15 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     }
     let only_deletes =
         commands.iter().flatten().all(|command| command.deletes() || !may_write(command));
-    let is_limiter = is_limiter(commands);
-    let transaction =
-        Arc::new(Transaction { turns, expiries, only_deletes, is_limiter, batch: OnceCell::new() });
+    let takes_over = is_limiter(commands) || (may_proceed && has_write);
+    let transaction = Arc::new(Transaction {
+        turns,
+        expiries,
+        only_deletes,
+        takes_over,
+        may_proceed,
+        batch: OnceCell::new(),
+    });
     let mut parts = Vec::new();
     for sets_last_expiry in sets_last_expiry {
         parts.push(Part { transaction: transaction.clone(), sets_last_expiry });
@@ -99,8 +134,8 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
             {
                 key_use.last_expiry = Some((position, expiry));
             }
-            // Stores read a session and extend its life, which decides nothing.
             if command.only_extends_life() {
+                uses.entry((database, name.clone())).or_default().is_prolonged = true;
                 continue;
             }
         }
@@ -113,6 +148,7 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
         for name in command.changed_names() {
             let key_use = uses.entry((database, name.clone())).or_default();
             key_use.is_written = true;
+            key_use.is_deciding |= !is_plain_write(command);
             key_use.commands += usize::from(!read.contains(name));
         }
     }
@@ -133,6 +169,14 @@ fn is_limiter(commands: &[Option<&Command>]) -> bool {
         }
     }
     adds
+}
+
+const fn is_plain_write(command: &Command) -> bool {
+    use KeyCommand::{GetAndExpire, HashSet, HashSetMany, Set, SetIfAbsent};
+    matches!(
+        command,
+        Command::Key(_, Set(..) | SetIfAbsent(_) | GetAndExpire(_) | HashSet(_) | HashSetMany(_))
+    )
 }
 
 fn may_write(command: &Command) -> bool {
@@ -189,7 +233,8 @@ impl Transaction {
     async fn begin(&self, keys: &Keyspace) -> keyspace::Result<Mutex<Batch<Replica>>> {
         let turns: Vec<Key<'_>> = self.turns.iter().map(key_of).collect();
         // A one-time code must not reach two clients, even if a node pauses.
-        let turns = keys.taking_over_if(self.is_limiter).take_turns(&turns).await?;
+        let taker = keys.taking_over_if(self.takes_over).proceeding_if(self.may_proceed);
+        let turns = taker.take_turns(&turns).await?;
         let mut expiries = Vec::new();
         for (name, expiry) in &self.expiries {
             expiries.push((key_of(name), execute::expiry(*expiry)));
@@ -233,14 +278,19 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_takes_turns_only_if_it_reads_and_writes_a_key() {
+    fn a_transaction_takes_the_turn_of_a_key_that_it_uses_in_several_steps() {
         for (lines, turns, expiries) in [
             ("HSET s f v; EXPIRE s 9", "", "0s"),
             ("HGETALL s; EXPIRE s 9", "", ""),
             ("SET s v EX 9; GET other", "", ""),
             ("SETNX lock v; PEXPIRE lock 9", "", "0lock"),
-            ("EXPIRE k 9; INCR k", "", ""),
-            ("INCR k; EXPIRE k 9 XX; EXPIRE k 9 GT", "", ""),
+            ("EXPIRE k 9; INCR k", "0k", ""),
+            ("INCR k; EXPIRE k 9 XX; EXPIRE k 9 GT", "0k", ""),
+            ("DEL s; HSET s f v; EXPIRE s 9", "0s", "0s"),
+            ("GET k; PTTL k", "0k", ""),
+            ("INCR k; INCR k; DEL a b c d e f g", "0k0a0b0c0d0e0f0g", ""),
+            ("INCR k; INCR k; DEL a b c d e f g h", "", ""),
+            ("INCR a; INCR a; GET k; DEL k", "0k0a", ""),
             ("INCR k; SELECT 1; EXPIRE k 9; GET k", "", ""),
             ("GET code; DEL code", "0code", ""),
             ("GET code; EXPIRE code 0", "0code", ""),

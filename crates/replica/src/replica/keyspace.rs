@@ -163,6 +163,10 @@ impl Host for Replica {
         self.shared.driver.misses_probe(process)
     }
 
+    fn has_silent_member(&self) -> bool {
+        self.shared.driver.has_silent_member()
+    }
+
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
         let driver = &self.shared.driver;
         if !driver.await_first_membership().await {

@@ -42,7 +42,7 @@ fn excused(name: &str, interval: Duration, replies: &[Reply]) -> Vec<(Fault, Mod
                 ended,
                 healed: ended,
             };
-            let excuses = Excuses { mode, is_far: false, disruption: Some(disruption) };
+            let excuses = Excuses { mode, disruption: Some(disruption) };
             let checker = Checker { workload, creations: &[], calls: &calls, excuses };
             if checker.check_all().is_ok() {
                 excused.push((fault, mode));
@@ -97,7 +97,7 @@ fn a_paused_node_may_miss_its_own_write_only_if_it_was_removed() {
             ended,
             healed: ended,
         };
-        let excuses = Excuses { mode: Mode::AllToAll, is_far: false, disruption: Some(disruption) };
+        let excuses = Excuses { mode: Mode::AllToAll, disruption: Some(disruption) };
         assert_eq!(excuses.may_miss(&read, &call(Effect::Store, 2, ended)), was_removed);
         assert!(excuses.may_miss(&read, &call(Effect::Store, 0, ended)), "a write of another node");
     }

@@ -1,43 +1,61 @@
-//! Lets a single command take the turn of its key if its reply tells the client that it has won.
+//! Lets a single command take the turn of its key: if its reply or its write depends on what it has
+//! read, or if a script or transaction has an [intent](crate::records::intents) there.
 //!
 //! The command reads first. If it has lost, as a `DEL` of a missing key has, it answers at once and
 //! needs no turn. Otherwise it waits, and reads again. So only the first few of many rivals wait.
 
-use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, timeout};
 
 use crate::Keyspace;
 use crate::atomicity::turns::Turn;
-use crate::error::Result;
+use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::sessions::KeyHash;
-use crate::limits::{CLAIM_POLL_INTERVAL, CLAIM_WAIT_DIVISOR, CLAIM_WAIT_MAX, MEMBERS_QUEUED_MAX};
+use crate::limits::{CLAIM_POLL_INTERVAL, MEMBERS_QUEUED_MAX};
+use crate::meaning::entry::Entry;
+use crate::records::reading::Needs;
 use crate::scope::command::TurnPolicy;
 use crate::types::Key;
 
-/// What a command does if its turn does not come.
+/// What a waiting command does while a member is silent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WithoutTurn {
-    /// It goes on after [`CLAIM_WAIT_MAX`]: a logout, a login or a count must not fail for this.
+pub(crate) enum IfSilent {
+    /// It goes on without its turn. That suits reads and plain writes, which wait only for intents.
     Proceed,
-    /// It fails with [`crate::KeyspaceError::NotReady`] after `resp.wait_max`.
-    Fail,
+    /// The same, but it first ends the lease of a silent holder: a logout, a login or a count must
+    /// neither fail nor wait long for a crash.
+    TakeOver,
+    /// It waits for the lease to expire, because the holder may only have paused.
+    Wait,
+}
+
+/// Why a command reads its key.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Read(Needs),
+    /// For a write that needs to know whether the key exists.
+    Change,
+    /// For a write that creates the key if necessary.
+    Write,
 }
 
 /// One command's request for the turn of its key. Dropping the claim ends the turn.
 pub(crate) struct Claim<'a, H: Host> {
     keys: &'a Keyspace<H>,
     key: Key<'a>,
-    without_turn: WithoutTurn,
-    until: Instant,
+    if_silent: IfSilent,
+    is_deletion: bool,
     state: ClaimState<H>,
 }
 
 enum ClaimState<H: Host> {
     NotAsked,
-    Waiting(oneshot::Receiver<Result<Turn<H>>>),
+    Waiting(BoxFuture<'static, Result<Option<Turn<H>>>>),
     /// The command may write: with its turn, or without one.
-    Decided(Option<Turn<H>>),
+    Decided(Option<Box<Turn<H>>>),
+    /// The turn of a deletion has not come.
+    Missed,
 }
 
 impl<H: Host> Keyspace<H> {
@@ -50,76 +68,117 @@ impl<H: Host> Keyspace<H> {
         keys
     }
 
-    /// Prepares a claim, whose deadline counts from now. It asks for the turn only in
-    /// [`Claim::wait`].
-    pub(crate) fn claim<'a>(&'a self, key: Key<'a>, without_turn: WithoutTurn) -> Claim<'a, H> {
-        let wait_max = self.inner.settings.wait_max;
-        let wait = match without_turn {
-            WithoutTurn::Proceed => CLAIM_WAIT_MAX.min(wait_max / CLAIM_WAIT_DIVISOR),
-            WithoutTurn::Fail => wait_max,
-        };
+    /// Prepares a claim. It asks for the turn only in [`Claim::wait`].
+    pub(crate) fn claim<'a>(&'a self, key: Key<'a>, if_silent: IfSilent) -> Claim<'a, H> {
         let state = match self.scope.turns {
             TurnPolicy::EachCommand => ClaimState::NotAsked,
             TurnPolicy::None | TurnPolicy::Held => ClaimState::Decided(None),
         };
-        Claim { keys: self, key, without_turn, until: Instant::now() + wait, state }
+        Claim { keys: self, key, if_silent, is_deletion: false, state }
     }
 
     /// The claim of a command that adds or removes members. Such a command skips its turn if it has
     /// queued for long on a node with neither a copy nor snapshots. That node needs round trips for
     /// each turn, and would never catch up with a busy connection.
     pub(crate) fn claim_members<'a>(&'a self, key: Key<'a>) -> Claim<'a, H> {
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver);
         if self.arrived().elapsed() >= MEMBERS_QUEUED_MAX
             && !self.may_take_snapshot()
-            && self.read_current_key(&KeyHash::of(key), self.now(), |_| Some(())).is_none()
+            && !self.has_copy(key)
         {
             claim.state = ClaimState::Decided(None);
         }
         claim
     }
+
+    /// The state of a key for a command that only reads.
+    pub(crate) async fn read(&self, key: Key<'_>, needs: Needs) -> Result<Entry> {
+        self.claim(key, IfSilent::Proceed).entry(Purpose::Read(needs)).await
+    }
+
+    fn has_copy(&self, key: Key<'_>) -> bool {
+        self.read_current_key(&KeyHash::of(key), self.now(), |_| Some(())).is_some()
+    }
 }
 
 impl<H: Host> Claim<'_, H> {
-    /// True until the command may write.
-    pub(crate) const fn is_pending(&self) -> bool {
-        !matches!(self.state, ClaimState::Decided(_))
+    /// A deletion runs even if its turn does not come. It must return through [`reply`](Self::reply).
+    pub(crate) const fn deleting(mut self) -> Self {
+        self.is_deletion = true;
+        self
     }
 
-    /// Waits for the turn. On a node with a copy it returns after a moment, even without the turn.
-    /// The command must then read its key again, and may find that it has lost.
+    /// True until the command may write.
+    pub(crate) const fn is_pending(&self) -> bool {
+        matches!(self.state, ClaimState::NotAsked | ClaimState::Waiting(_))
+    }
+
+    /// The state of the key at a moment when no script or transaction is half done.
+    pub(crate) async fn entry(&mut self, purpose: Purpose) -> Result<Entry> {
+        self.part_or_entry(purpose, || None).await
+    }
+
+    /// The same, but if `part` finds the part of a large set that the command needs, only that part.
+    // Rule intent-hides-steps (Q8).
+    pub(crate) async fn part_or_entry(
+        &mut self,
+        purpose: Purpose,
+        part: impl Fn() -> Option<Entry>,
+    ) -> Result<Entry> {
+        let Self { keys, key, .. } = *self;
+        loop {
+            let entry = match (part(), purpose) {
+                (Some(part), _) => part,
+                (None, Purpose::Read(needs)) => keys.entry_with(key, needs).await?,
+                (None, Purpose::Change) => keys.entry(key).await?,
+                (None, Purpose::Write) => keys.look_up(key, Needs::AnyRecord).await?.entry,
+            };
+            if !entry.has_intent || !self.is_pending() {
+                return match purpose {
+                    Purpose::Read(_) => Ok(entry),
+                    Purpose::Change => keys.purge(key, entry).await,
+                    Purpose::Write => keys.prepare_write(key, entry).await,
+                };
+            }
+            self.wait().await?;
+        }
+    }
+
+    /// Waits for the turn, for at most `resp.wait_max` in all. On a node with a copy it returns after
+    /// a moment, even without the turn. The command must then read its key again, and may find that
+    /// it has lost.
     pub(crate) async fn wait(&mut self) -> Result<()> {
         if matches!(self.state, ClaimState::NotAsked) {
-            let may_proceed = self.without_turn == WithoutTurn::Proceed;
-            let mut keys = self.keys.taking_over_if(may_proceed);
-            keys.scope.skips_backups = may_proceed;
-            self.state = ClaimState::Waiting(keys.ask_for_turn(self.key, self.until));
+            let keys = self.keys.taking_over_if(self.if_silent == IfSilent::TakeOver);
+            let keys = keys.proceeding_if(self.if_silent != IfSilent::Wait);
+            let until = Instant::now() + keys.inner.settings.wait_max;
+            self.state = ClaimState::Waiting(keys.ask_for_turn(self.key, until));
         }
         let ClaimState::Waiting(answer) = &mut self.state else { return Ok(()) };
-        let mut next_read = self.until;
         // Without a copy, each read would fetch the whole key.
-        if self
-            .keys
-            .read_current_key(&KeyHash::of(self.key), self.keys.now(), |_| Some(()))
-            .is_some()
-        {
-            next_read = next_read.min(Instant::now() + CLAIM_POLL_INTERVAL);
-        }
-        let error = match Box::pin(timeout_at(next_read, answer)).await {
-            Ok(Ok(Ok(turn))) => {
-                self.state = ClaimState::Decided(Some(turn));
-                return Ok(());
-            }
-            Err(_) if next_read < self.until => return Ok(()),
-            Ok(Ok(Err(error))) => error,
-            Ok(Err(_)) | Err(_) => self.keys.miss_turn(),
+        let answer = match self.keys.has_copy(self.key) {
+            true => Box::pin(timeout(CLAIM_POLL_INTERVAL, answer)).await,
+            false => Ok(answer.await),
         };
-        self.state = ClaimState::Decided(None);
-        let proceeds = self.without_turn == WithoutTurn::Proceed;
-        tracing::debug!(proceeds, "a command has missed the lease of its key");
-        match self.without_turn {
-            WithoutTurn::Proceed => Ok(()),
-            WithoutTurn::Fail => Err(error),
+        match answer {
+            Err(_) => {}
+            Ok(Ok(turn)) => self.state = ClaimState::Decided(turn.map(Box::new)),
+            Ok(Err(error)) => {
+                tracing::debug!(self.is_deletion, "a command has missed the lease of its key");
+                self.state = ClaimState::Missed;
+                if !self.is_deletion {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The reply of a deletion. Without the turn it fails, because a rival may get the same reply.
+    pub(crate) fn reply<T>(&self, reply: T) -> Result<T> {
+        match self.state {
+            ClaimState::Missed => Err(KeyspaceError::Unavailable),
+            ClaimState::NotAsked | ClaimState::Waiting(_) | ClaimState::Decided(_) => Ok(reply),
         }
     }
 }

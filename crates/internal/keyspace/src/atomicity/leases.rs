@@ -17,8 +17,7 @@
 //! - A waiting node *takes over* if it ends a lease before the expiry, because the holder has been
 //!   silent for [`STALLED_MS`] (250 ms). It does so only for a command that tolerates a second turn
 //!   (`Scope::takes_over`), such as `DEL` or `INCR`. Lua and `GETDEL` wait for the expiry.
-//! - A script *misses* its turn if its time runs out before its node has the lease. `DEL` and `INCR`
-//!   then go on without a turn; Lua and `GETDEL` fail.
+//! - A script *misses* its turn, and fails, if its time runs out before its node has the lease.
 //!
 //! Invariant: while all nodes answer and none joins or leaves, a key has at most one lease (rule D14),
 //! and the owners of the key have every write under a lease before that lease ends (rule Q4).
@@ -137,7 +136,7 @@ impl<H: Host> Keyspace<H> {
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Lease>> {
         let mut keys = self.plain().for_command(self.arrived(), false);
-        keys.scope.skips_backups = skips_backups;
+        keys.scope.may_proceed = skips_backups;
         let name = format!("{LEASE_PREFIX}{}", hash.as_str());
         let key = Key { database: DATABASES, name: name.as_bytes() };
         let waited_ms = self.arrived().elapsed().as_millis() as u64;

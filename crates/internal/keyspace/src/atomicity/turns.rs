@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt as _;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use protocol::{Ack, Commit, Lifecycle};
-use session::reserved::EXPIRES_AT;
-use session::{AttributeName, Edit, Time};
+use session::Time;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -23,13 +22,20 @@ use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Deferred};
 use crate::host::sessions::KeyHash;
-use crate::limits::{LEASE_LINGER, LEASE_MS, LEASE_RENEWED_AFTER, QUIET_WAIT_CREATIONS};
+use crate::layout::record::expiry_edit;
+use crate::limits::{
+    CLAIM_POLL_INTERVAL, CLAIM_WAIT_DIVISOR, CLAIM_WAIT_MAX, LEASE_LINGER, LEASE_MS,
+    LEASE_RENEWED_AFTER, QUIET_WAIT_CREATIONS, SILENT_LOOKS_MIN,
+};
+use crate::records::intents::Intent;
 use crate::types::Key;
 
 /// The right to run one script, with the handle of that script. Dropping it lets the next one run.
 pub struct Turn<H: Host> {
     queue: OwnedMutexGuard<Queue<H>>,
     script: Keyspace<H>,
+    /// It must last until the owners have the edits of the script.
+    pub(crate) intent: Option<Arc<Intent<H>>>,
 }
 
 /// The queues of this node that are in use.
@@ -57,6 +63,13 @@ impl<H: Host> Keyspace<H> {
         self.with_scope(Scope { takes_over, ..self.scope.clone() })
     }
 
+    /// A handle that goes on without its turn while a member is silent. Its leases wait only for their
+    /// first owner, so a crash of that owner may lose them.
+    #[must_use]
+    pub fn proceeding_if(&self, may_proceed: bool) -> Self {
+        self.with_scope(Scope { may_proceed, ..self.scope.clone() })
+    }
+
     /// Waits until no other script in the cluster has the turn of this key. If even the memory that
     /// is reserved for leases is full, the turn excludes only the scripts of this node: a script must
     /// still be able to release a lock.
@@ -70,12 +83,14 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Takes the turn in a task, so that the caller can stop waiting at any time. If the caller has
-    /// stopped, the task asks for no further lease, and ends a lease that still arrives.
+    /// stopped, the task asks for no further lease, and ends a lease that still arrives. The answer is
+    /// `None` if the script may [proceed](Self::proceeding_if) without the turn.
+    // Rule turn-needs-lease (Q1).
     pub(crate) fn ask_for_turn(
         &self,
         key: Key<'_>,
         until: Instant,
-    ) -> oneshot::Receiver<Result<Turn<H>>> {
+    ) -> BoxFuture<'static, Result<Option<Turn<H>>>> {
         let keys = self.clone();
         let queue = self.queue_of(key);
         let (answer, receiver) = oneshot::channel();
@@ -84,7 +99,36 @@ impl<H: Host> Keyspace<H> {
             // Without a receiver, the turn is dropped here.
             let _ = answer.send(turn);
         });
-        receiver
+        let keys = self.clone();
+        Box::pin(async move {
+            let may_proceed = keys.scope.may_proceed;
+            let answer = tokio::select! {
+                biased;
+                answer = timeout_at(until, receiver) => answer,
+                () = keys.wait_for_silence(), if may_proceed => return Ok(None),
+            };
+            match answer {
+                Ok(Ok(Ok(turn))) => Ok(Some(turn)),
+                // The key is not busy, but the owners of its lease have failed.
+                Ok(Ok(Err(_))) if may_proceed && Instant::now() < until => Ok(None),
+                Ok(Ok(Err(error))) => Err(error),
+                Ok(Err(_)) | Err(_) => Err(keys.miss_turn()),
+            }
+        })
+    }
+
+    /// Completes after [`CLAIM_WAIT_MAX`] at the earliest, and only while a member is silent.
+    async fn wait_for_silence(&self) {
+        let wait = CLAIM_WAIT_MAX.min(self.inner.settings.wait_max / CLAIM_WAIT_DIVISOR);
+        let earliest = Instant::now() + wait;
+        // Most turns come before the first probe is due.
+        sleep(wait / 4).await;
+        let mut silent_looks = 0;
+        while silent_looks < SILENT_LOOKS_MIN || Instant::now() < earliest {
+            sleep(CLAIM_POLL_INTERVAL.min(wait / 4)).await;
+            silent_looks = if self.host().has_silent_member() { silent_looks + 1 } else { 0 };
+        }
+        tracing::debug!("a command goes on without the lease of its key");
     }
 
     // Rules turn-needs-lease (Q1), edits-finish-first (Q4).
@@ -97,7 +141,7 @@ impl<H: Host> Keyspace<H> {
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
             return Err(self.miss_turn());
         };
-        let needs_backups = queue.skips_backups && !self.scope.skips_backups;
+        let needs_backups = queue.skips_backups && !self.scope.may_proceed;
         if let Some(lease) = &queue.lease
             && (needs_backups || !self.may_share(lease))
         {
@@ -112,7 +156,7 @@ impl<H: Host> Keyspace<H> {
             queue.lease = None;
         }
         if queue.lease.is_none() {
-            queue.skips_backups &= self.scope.skips_backups;
+            queue.skips_backups &= self.scope.may_proceed;
             let is_wanted = || Instant::now() < until && is_wanted();
             queue.lease = self.wait_for_lease(&queue.hash, queue.skips_backups, is_wanted).await?;
         }
@@ -125,7 +169,7 @@ impl<H: Host> Keyspace<H> {
             command.turns().push(queue.hash.clone());
             command.deferred().extend(queue.edits.clone());
         }
-        Ok(Turn { queue, script: self.clone() })
+        Ok(Turn { queue, script: self.clone(), intent: None })
     }
 
     /// Takes a snapshot if the key is busy. The commands of a quiet key need none, and without one
@@ -172,13 +216,11 @@ impl<H: Host> Turn<H> {
         }
         let began = Instant::now();
         let expiry = keys.now().plus(LEASE_MS);
-        let content = expiry.0.to_be_bytes().as_slice().into();
-        let edit = Edit::SetRegister(AttributeName::from_static(EXPIRES_AT), content);
         let renewal = Commit {
             key: lease.record,
             lifecycle: Lifecycle::Keep,
             context: lease.version.clone(),
-            edits: vec![edit],
+            edits: vec![expiry_edit(expiry)],
             level: Ack::All,
         };
         // Another node ends an expired lease before it creates the next. So this edit fails if the
@@ -203,7 +245,7 @@ impl<H: Host> Turn<H> {
     pub fn finish(self) {
         // A command may be dropped after its runtime.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let Self { queue: mut guard, script } = self;
+        let Self { queue: mut guard, script, intent } = self;
         let mut edits = Vec::from_iter(guard.edits.take());
         if let Some(command) = &script.scope.command {
             command.turns().retain(|hash| *hash != guard.hash);
@@ -220,6 +262,7 @@ impl<H: Host> Turn<H> {
             join_all(edits).await;
             drop(confirm);
             sleep(LEASE_LINGER).await;
+            drop(intent);
             drop(queue);
         });
     }
@@ -345,7 +388,7 @@ mod tests {
     async fn a_script_shares_no_lease_that_may_lack_backups() {
         let script = TestHost::new().keyspace();
         let mut logout = script.clone();
-        logout.scope.skips_backups = true;
+        logout.scope.may_proceed = true;
         let turn = logout.take_turn_until(KEY, soon()).await.unwrap();
         let first = turn.queue.lease.as_ref().unwrap().record;
         turn.finish();

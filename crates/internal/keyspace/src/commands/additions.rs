@@ -1,13 +1,13 @@
 //! Commands that add to the number in a string or in a field of a hash.
 //!
-//! A node makes one addition to a key at a time, and waits for all owners. So the sum in its reply
-//! lacks at most one addition of each other node. A limit for logins would then let too many
-//! attempts pass. So an addition to a counter near zero also takes the turn of its key.
+//! An addition takes the turn of its key, so each client gets another sum. It is stored in counters,
+//! so it also counts if it has to run without the turn.
 
 use tokio::time::{Instant, timeout_at};
 
 use crate::Keyspace;
-use crate::atomicity::claims::WithoutTurn;
+use crate::Scope;
+use crate::atomicity::claims::IfSilent;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
@@ -15,7 +15,7 @@ use crate::host::sessions::KeyHash;
 use crate::layout::counters;
 use crate::layout::number::Number;
 use crate::layout::record::{VALUE, field_register, read_field, write_field};
-use crate::limits::{ADDITION_LOCKS, EXACT_ADDITIONS_MAX};
+use crate::limits::ADDITION_LOCKS;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
 use crate::records::writing::Restarts;
@@ -35,12 +35,6 @@ impl Amount {
             Self::Integer(integer) => integer.into(),
             Self::Decimal(number) => number,
         }
-    }
-
-    /// True if fewer than [`EXACT_ADDITIONS_MAX`] such amounts lie between a value and zero.
-    fn is_near_zero(self, value: Option<&[u8]>) -> bool {
-        let Some(held) = Number::parse(value.unwrap_or(b"0")) else { return false };
-        held.is_within(EXACT_ADDITIONS_MAX, self.number())
     }
 
     fn added_to(self, value: Option<&[u8]>) -> Result<Number> {
@@ -83,8 +77,6 @@ impl<H: Host> Keyspace<H> {
         Ok(self.add_in_turn(key, field, amount).await?.to_string().into_bytes())
     }
 
-    /// Adds, and takes the turn first while the counter is near zero. It checks that again during
-    /// the wait: in a burst on a new counter, only the first additions need the turn.
     async fn add_in_turn(
         &self,
         key: Key<'_>,
@@ -92,19 +84,14 @@ impl<H: Host> Keyspace<H> {
         amount: Amount,
     ) -> Result<Number> {
         let until = Instant::now() + self.inner.settings.wait_max;
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver);
         while claim.is_pending() {
-            let entry = self.look_up(key, Needs::AnyRecord).await?.entry;
-            if !amount.is_near_zero(value_of(&entry, field)?.as_deref()) {
-                break;
-            }
             claim.wait().await?;
         }
 
         let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.inner.additions[lock].lock()).await;
         let _guard = locked.map_err(|_| self.miss_turn())?;
-        let is_single = self.scope.turns == TurnPolicy::EachCommand;
         let mut restarts = Restarts::new();
         loop {
             let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
@@ -120,12 +107,6 @@ impl<H: Host> Keyspace<H> {
                 return Ok(sum);
             }
             match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
-                // Far from zero, other nodes add without the turn. They may lack at most one
-                // addition of this node, so this one must finish before the next begins.
-                Ok(Attempt::Written) if is_single && !amount.is_near_zero(value.as_deref()) => {
-                    self.close_snapshot(&KeyHash::of(key));
-                    return self.confirm_edits().await.map(|()| sum);
-                }
                 Ok(Attempt::Written) => return Ok(sum),
                 Ok(Attempt::Conflict) => restarts.pause().await?,
                 Err(KeyspaceError::Overflow) => {
@@ -164,9 +145,10 @@ impl<H: Host> Keyspace<H> {
     /// about 2^63 in total. Like any write, this replaces concurrent additions.
     async fn write_sum(&self, key: Key<'_>, field: Option<&[u8]>, sum: Number) -> Result<()> {
         let sum = sum.to_string().into_bytes();
+        let keys = self.with_scope(Scope { turns: TurnPolicy::Held, ..self.scope.clone() });
         let written = match field {
-            Some(field) => self.hash_set(key, &[(field, &sum)]).await.map(drop),
-            None => self.set(key, &sum, Expiry::Keep, Condition::Always).await.map(drop),
+            Some(field) => keys.hash_set(key, &[(field, &sum)]).await.map(drop),
+            None => keys.set(key, &sum, Expiry::Keep, Condition::Always).await.map(drop),
         };
         match written {
             Err(KeyspaceError::Unavailable) => Err(KeyspaceError::Uncertain),
@@ -193,21 +175,17 @@ mod tests {
 
     /// Two keyspaces on one host share their records and nothing else, as two nodes do.
     #[tokio::test]
-    async fn only_a_small_count_waits_for_the_turn_and_none_fails_without_it() {
-        let host = TestHost::new();
-        let [here, there] = [host.keyspace(), host.keyspace()];
-        let key = Key { database: 0, name: b"attempts" };
-        let _turns = there.take_turns(&[key]).await.unwrap();
-        let client = here.for_clients();
-        for (field, step) in [(None, 1), (None, -1), (None, 50), (Some(&b"field"[..]), 1)] {
-            here.add_integer(key, field, 19 * step).await.unwrap();
-            assert_eq!(client.add_integer(key, field, step).now_or_never(), None);
-            here.add_integer(key, field, step).await.unwrap();
-            tokio::task::yield_now().await;
-            assert_eq!(client.add_integer(key, field, step).now_or_never(), Some(Ok(21 * step)));
-            here.delete(key).await.unwrap();
+    async fn without_its_turn_an_addition_runs_only_while_a_member_is_silent() {
+        for (is_silent, reply) in [(false, Err(KeyspaceError::NotReady)), (true, Ok(101))] {
+            let mut host = TestHost::new();
+            host.has_silent_member = is_silent;
+            let [here, there] = [host.keyspace(), host.keyspace()];
+            let key = Key { database: 0, name: b"attempts" };
+            let _turns = there.take_turns(&[key]).await.unwrap();
+            there.add_integer(key, None, 100).await.unwrap();
+            assert_eq!(here.for_clients().add_integer(key, None, 1).await, reply);
+            assert_eq!(there.add_integer(key, None, 0).await, reply.or(Ok(100)));
         }
-        assert_eq!(client.add_integer(key, None, 1).await, Ok(1));
     }
 
     #[tokio::test]

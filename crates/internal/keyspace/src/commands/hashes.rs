@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use session::{AttributeName, Edit};
 
 use crate::Keyspace;
-use crate::atomicity::claims::WithoutTurn;
+use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
@@ -13,6 +13,7 @@ use crate::layout::counters::Counters;
 use crate::layout::record::{NEVER, Record, field_register, read_field, write_field};
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::meaning::entry::{Entry, Registers};
+use crate::records::reading::Needs;
 use crate::records::writing::Restarts;
 use crate::types::{Key, Kind};
 
@@ -33,7 +34,7 @@ impl<H: Host> Keyspace<H> {
         key: Key<'_>,
         mut visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<()> {
-        let entry = self.entry(key).await?;
+        let entry = self.read(key, Needs::AnyRecord).await?;
         for (name, content) in &entry.registers()? {
             if let Some((field, value)) = read_field(name, content) {
                 visit(field, value);
@@ -48,7 +49,7 @@ impl<H: Host> Keyspace<H> {
         key: Key<'_>,
         fields: &[&[u8]],
     ) -> Result<Vec<Option<Vec<u8>>>> {
-        let entry = self.entry(key).await?;
+        let entry = self.read(key, Needs::AnyRecord).await?;
         let registers = entry.registers()?;
         let value_of = |field: &&[u8]| {
             let (name, content) = registers.get_key_value(&field_register(field))?;
@@ -68,9 +69,10 @@ impl<H: Host> Keyspace<H> {
         let last: BTreeMap<&[u8], &[u8]> = pairs.iter().copied().collect();
         let edits: Vec<Edit> =
             last.iter().map(|(field, value)| write_field(field, value)).collect();
+        let mut claim = self.claim(key, IfSilent::Proceed);
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_write(key).await?;
+            let entry = claim.entry(Purpose::Write).await?;
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
             self.check_growth(&entry, &registers, &edits)?;
@@ -164,9 +166,9 @@ impl<H: Host> Keyspace<H> {
 
     /// Removes fields, and returns how many existed.
     pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver).deleting();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             let mut left = entry.registers()?;
             let names = fields.iter().map(|field| field_register(field));
             let removed: Vec<AttributeName> =
@@ -184,7 +186,7 @@ impl<H: Host> Keyspace<H> {
                 self.expect_expiry(key, NEVER);
                 self.announce("del", key);
             }
-            return Ok(removed.len());
+            return claim.reply(removed.len());
         }
     }
 

@@ -4,7 +4,7 @@ use futures_util::future::{join, try_join_all};
 use session::{Slot, VersionVector};
 
 use crate::Keyspace;
-use crate::atomicity::claims::WithoutTurn;
+use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
@@ -13,6 +13,7 @@ use crate::layout::record::{self, NEVER, Record, Role};
 use crate::limits::{COMMIT_TIMEOUT, FINAL_MS, SCAN_SLOTS_MAX};
 use crate::meaning::copy::copy;
 use crate::meaning::entry::Entry;
+use crate::records::reading::Needs;
 use crate::records::writing::{NewRecord, Restarts};
 use crate::types::{Condition, ExpireIf, Expiry, Key, Kind, ScanPage, Ttl};
 
@@ -28,12 +29,12 @@ enum Marker {
 impl<H: Host> Keyspace<H> {
     /// What a key holds; `None` if it does not exist.
     pub async fn kind(&self, key: Key<'_>) -> Result<Option<Kind>> {
-        Ok(self.entry(key).await?.kind())
+        Ok(self.read(key, Needs::AnyRecord).await?.kind())
     }
 
     /// When a key expires.
     pub async fn ttl(&self, key: Key<'_>) -> Result<Ttl> {
-        let entry = self.entry(key).await?;
+        let entry = self.read(key, Needs::AnyRecord).await?;
         Ok(match entry.leading() {
             None => Ttl::Absent,
             Some(_) if self.expiry_of(key, &entry) == NEVER => Ttl::Never,
@@ -66,25 +67,29 @@ impl<H: Host> Keyspace<H> {
 
     /// Deletes a key; false if it does not exist.
     pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver).deleting();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             if entry.exists() && claim.is_pending() {
                 claim.wait().await?;
                 continue;
             }
             self.remove(key, &entry).await?;
-            return Ok(entry.exists());
+            return claim.reply(entry.exists());
         }
     }
 
     /// Changes the expiry of a key. False if the key does not exist, if a condition does not hold,
     /// or if there is no expiry to remove.
     pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver);
+        let now = self.now();
+        if expiry.resolve(NEVER, now, self.host()) <= now {
+            claim = claim.deleting();
+        }
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             let before = self.expiry_of(key, &entry);
             let after = expiry.resolve(before, entry.now, self.host());
             let is_refused = (only.nx && before != NEVER)
@@ -92,7 +97,7 @@ impl<H: Host> Keyspace<H> {
                 || (only.gt && after <= before)
                 || (only.lt && after >= before);
             if !entry.exists() || is_refused {
-                return Ok(false);
+                return claim.reply(false);
             }
             let excludes_rivals =
                 only.nx || only.gt || only.lt || after == NEVER || after <= entry.now;
@@ -110,7 +115,7 @@ impl<H: Host> Keyspace<H> {
                 continue;
             }
             if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
-                return Ok(true);
+                return claim.reply(true);
             }
             restarts.pause().await?;
         }
@@ -121,10 +126,10 @@ impl<H: Host> Keyspace<H> {
     // Rule login-rotates-id (D2).
     pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
         let target = Key { name: target, ..key };
-        let mut claim = self.claim(key, WithoutTurn::Proceed);
+        let mut claim = self.claim(key, IfSilent::TakeOver);
         let mut restarts = Restarts::new();
         loop {
-            let source = self.entry_to_change(key).await?;
+            let source = claim.entry(Purpose::Change).await?;
             let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
             if target.name == key.name {
                 return Ok(condition != Condition::IfAbsent);

@@ -1,17 +1,19 @@
 //! Locks. A lock is a string with the token of its holder, so it is as exclusive as `SET NX`.
 
 use crate::Keyspace;
+use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
 use crate::host::sessions::RecordId;
+use crate::records::reading::Needs;
 use crate::records::writing::Restarts;
 use crate::types::{Expiry, Key};
 
 impl<H: Host> Keyspace<H> {
     /// The string of a key, and the id of the record that holds it.
     pub async fn get_with_record_id(&self, key: Key<'_>) -> Result<Option<(Vec<u8>, RecordId)>> {
-        let entry = self.entry(key).await?;
+        let entry = self.read(key, Needs::AnyRecord).await?;
         let id = entry.live.first().map(|record| record.id);
         Ok(entry.string()?.map(<[u8]>::to_vec).zip(id))
     }
@@ -24,9 +26,10 @@ impl<H: Host> Keyspace<H> {
         id: RecordId,
         expiry: Expiry,
     ) -> Result<bool> {
+        let mut claim = self.claim(key, IfSilent::Proceed);
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             if !entry.live.iter().any(|record| record.id == id) {
                 return Ok(false);
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Keyspace;
+use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
@@ -16,17 +17,16 @@ impl<H: Host> Keyspace<H> {
     /// All members. Session stores use them to end all sessions of a user, so this fails if a
     /// member might be missing.
     pub async fn members(&self, key: Key<'_>) -> Result<Vec<Vec<u8>>> {
-        let entry = self.entry_with(key, Needs::AllRecords).await?;
+        let entry = self.read(key, Needs::AllRecords).await?;
         Ok(entry.members()?.into_iter().map(<[u8]>::to_vec).collect())
     }
 
     /// True if the set has this member.
     pub async fn is_member(&self, key: Key<'_>, member: &[u8]) -> Result<bool> {
         let named = BTreeSet::from([member]);
-        let entry = match self.part_with_members(key, &named) {
-            Some(part) => part,
-            None => self.entry_with(key, Needs::AllRecords).await?,
-        };
+        let mut claim = self.claim(key, IfSilent::Proceed);
+        let part = || self.part_with_members(key, &named);
+        let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         Ok(count_held(&entry, &named)? > 0)
     }
 
@@ -35,11 +35,9 @@ impl<H: Host> Keyspace<H> {
         let added: BTreeSet<&[u8]> = members.iter().copied().collect();
         let mut claim = self.claim_members(key);
         let mut restarts = Restarts::new();
+        let part = || self.part_with_members(key, &added);
         loop {
-            let entry = match self.part_with_members(key, &added) {
-                Some(part) => part,
-                None => self.entry_to_write(key).await?,
-            };
+            let entry = claim.part_or_entry(Purpose::Write, part).await?;
             let new = added.len() - count_held(&entry, &added)?;
             if new > 0 && claim.is_pending() {
                 claim.wait().await?;
@@ -67,19 +65,17 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let removed: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim_members(key);
+        let mut claim = self.claim_members(key).deleting();
+        let part = || self.part_with_members(key, &removed);
         loop {
-            let entry = match self.part_with_members(key, &removed) {
-                Some(part) => part,
-                None => self.entry_to_change(key).await?,
-            };
+            let entry = claim.part_or_entry(Purpose::Change, part).await?;
             let count = count_held(&entry, &removed)?;
             if count > 0 && claim.is_pending() {
                 claim.wait().await?;
                 continue;
             }
             self.remove_elements(key, &entry, |member| removed.contains(member)).await?;
-            return Ok(count);
+            return claim.reply(count);
         }
     }
 }

@@ -11,7 +11,7 @@ use protocol::limits::EDITS_MAX;
 use session::Edit;
 
 use crate::Keyspace;
-use crate::atomicity::claims::WithoutTurn;
+use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
@@ -29,11 +29,13 @@ pub struct ScoreIf {
     pub member: Condition,
     /// How the new score must compare with the one before, if there is one.
     pub order: Option<std::cmp::Ordering>,
+    /// True if the client learns how many scores have changed.
+    pub counts_changed: bool,
 }
 
 impl ScoreIf {
     /// No condition.
-    pub const ALWAYS: Self = Self { member: Condition::Always, order: None };
+    pub const ALWAYS: Self = Self { member: Condition::Always, order: None, counts_changed: false };
 
     fn holds(self, before: Option<f64>, score: f64) -> bool {
         let Some(before) = before else { return self.member != Condition::IfPresent };
@@ -66,10 +68,9 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<Vec<(Vec<u8>, f64)>> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let entry = match self.part_with_scores(key, range) {
-            Some(part) => part,
-            None => self.entry_with(key, Needs::AllRecords).await?,
-        };
+        let mut claim = self.claim(key, IfSilent::Proceed);
+        let part = || self.part_with_scores(key, range);
+        let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         let scores = scores_in_range(&entry, range)?.into_iter();
         let mut scores: Vec<_> = scores.map(|(member, score)| (member.to_vec(), score)).collect();
         scores.sort_by(|a, b| a.1.total_cmp(&b.1));
@@ -78,10 +79,9 @@ impl<H: Host> Keyspace<H> {
 
     /// The score of a member.
     pub async fn score(&self, key: Key<'_>, member: &[u8]) -> Result<Option<f64>> {
-        let entry = match self.part_with_members(key, &BTreeSet::from([member])) {
-            Some(part) => part,
-            None => self.entry_with(key, Needs::AllRecords).await?,
-        };
+        let mut claim = self.claim(key, IfSilent::Proceed);
+        let part = || self.part_with_members(key, &BTreeSet::from([member]));
+        let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         Ok(scores_of(&entry, |it| it == member)?.into_values().next())
     }
 
@@ -93,16 +93,16 @@ impl<H: Host> Keyspace<H> {
         only: ScoreIf,
     ) -> Result<ScoreCounts> {
         let named: BTreeSet<&[u8]> = scores.iter().map(|(member, _)| *member).collect();
-        // Stores add each session to one sorted set, and must not wait for each other there.
-        let excludes_rivals = only.member == Condition::IfAbsent || only.order.is_some();
-        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut claim = match only.member == Condition::IfAbsent || only.order.is_some() {
+            true => self.claim(key, IfSilent::Wait),
+            false => self.claim_members(key),
+        };
+        let purpose =
+            if only.member == Condition::IfPresent { Purpose::Change } else { Purpose::Write };
+        let part = || self.part_with_members(key, &named);
         let mut restarts = Restarts::new();
         loop {
-            let entry = match self.part_with_members(key, &named) {
-                Some(part) => part,
-                None if only.member == Condition::IfPresent => self.entry_to_change(key).await?,
-                None => self.entry_to_write(key).await?,
-            };
+            let entry = claim.part_or_entry(purpose, part).await?;
             let held = scores_of(&entry, |member| named.contains(member))?;
             let mut counts = ScoreCounts::default();
             let mut written = BTreeMap::new();
@@ -114,7 +114,10 @@ impl<H: Host> Keyspace<H> {
                     counts.changed += usize::from(before.is_some());
                 }
             }
-            if excludes_rivals && !written.is_empty() && claim.is_pending() {
+            // At each request, stores give its session a new score in one sorted set. They must not
+            // wait for each other there.
+            let is_plain = only == ScoreIf::ALWAYS && counts.added == 0;
+            if !is_plain && !written.is_empty() && claim.is_pending() {
                 claim.wait().await?;
                 continue;
             }
@@ -130,18 +133,17 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_scores(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let named: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim_members(key);
+        let mut claim = self.claim_members(key).deleting();
+        let part = || self.part_with_members(key, &named);
         loop {
-            let entry = match self.part_with_members(key, &named) {
-                Some(part) => part,
-                None => self.entry_to_change(key).await?,
-            };
+            let entry = claim.part_or_entry(Purpose::Change, part).await?;
             let removed = scores_of(&entry, |member| named.contains(member))?;
             if !removed.is_empty() && claim.is_pending() {
                 claim.wait().await?;
                 continue;
             }
-            return self.remove_scored(key, &entry, &removed).await;
+            let count = self.remove_scored(key, &entry, &removed).await?;
+            return claim.reply(count);
         }
     }
 
@@ -152,18 +154,17 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<usize> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let mut claim = self.claim_members(key);
+        let mut claim = self.claim_members(key).deleting();
+        let part = || self.part_with_scores(key, range);
         loop {
-            let entry = match self.part_with_scores(key, range) {
-                Some(part) => part,
-                None => self.entry_to_change(key).await?,
-            };
+            let entry = claim.part_or_entry(Purpose::Change, part).await?;
             let removed = scores_in_range(&entry, range)?;
             if !removed.is_empty() && claim.is_pending() {
                 claim.wait().await?;
                 continue;
             }
-            return self.remove_scored(key, &entry, &removed).await;
+            let count = self.remove_scored(key, &entry, &removed).await?;
+            return claim.reply(count);
         }
     }
 

@@ -4,8 +4,8 @@ use protocol::{Commit, is_past_provisional_expiry};
 use session::{Edit, Time};
 
 use crate::Keyspace;
-use crate::atomicity::claims::WithoutTurn;
-use crate::error::{KeyspaceError, Result};
+use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
 use crate::host::sessions::{DISCARDED, KeyHash, RecordData, RecordId};
@@ -13,6 +13,7 @@ use crate::layout::counters::{self, Counters};
 use crate::layout::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
 use crate::meaning::entry::Entry;
 use crate::records::access::LocalRecords;
+use crate::records::reading::Needs;
 use crate::records::writing::{NewRecord, Restarts, editing};
 use crate::types::{Condition, Expiry, Key, Kind, SetOutcome};
 
@@ -30,6 +31,9 @@ enum LocalString<'a> {
 
 impl<'a> LocalString<'a> {
     fn of(key: Key<'_>, local: &'a LocalRecords<'_>) -> Self {
+        if local.intents().next().is_some() {
+            return Self::Unknown;
+        }
         let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
         match (records.next(), records.next()) {
             (Some((id, data)), None)
@@ -64,7 +68,7 @@ impl<H: Host> Keyspace<H> {
 
     /// The string of a key.
     pub async fn get(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        Ok(self.entry(key).await?.string()?.map(<[u8]>::to_vec))
+        Ok(self.read(key, Needs::AnyRecord).await?.string()?.map(<[u8]>::to_vec))
     }
 
     /// Replaces whatever a key holds by a string; false if the condition does not hold.
@@ -96,10 +100,10 @@ impl<H: Host> Keyspace<H> {
             };
             Some(Record { id, data: data.clone(), role: STRING, snapshot: None })
         })?;
-        let expiry = expiry.resolve(record.expiry(), now, self.host());
-        let lives_on = now < record.end() && now < expiry && record.is_fresh(now);
+        let time = expiry.resolve(record.expiry(), now, self.host());
+        let lives_on = now < record.end() && now < time && record.is_fresh(now);
         let is_usual = lives_on && !record.has_provisional_expiry();
-        is_usual.then(|| editing(&record, string_edits(&record, value, expiry, now)))
+        is_usual.then(|| editing(&record, string_edits(&record, value, expiry, time, now)))
     }
 
     async fn set_by_entry(
@@ -113,11 +117,12 @@ impl<H: Host> Keyspace<H> {
         if condition != Condition::IfPresent && expiry != Expiry::Keep {
             self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
         }
+        let mut claim = self.claim(key, IfSilent::Proceed);
         let mut restarts = Restarts::new();
         loop {
             let entry = match condition {
-                Condition::Always | Condition::IfAbsent => self.entry_to_write(key).await?,
-                Condition::IfPresent => self.entry_to_change(key).await?,
+                Condition::Always | Condition::IfAbsent => claim.entry(Purpose::Write).await?,
+                Condition::IfPresent => claim.entry(Purpose::Change).await?,
             };
             if !condition.holds(&entry) {
                 return Ok(false);
@@ -138,10 +143,10 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<SetOutcome> {
-        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut claim = self.claim(key, IfSilent::Wait);
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             let previous = entry.string()?.map(<[u8]>::to_vec);
             let is_written = condition.holds(&entry);
             // The creation of a key that must be absent is exclusive by itself.
@@ -164,9 +169,10 @@ impl<H: Host> Keyspace<H> {
         if expiry.resolve(NEVER, now, self.host()) <= now {
             return Box::pin(self.get_and_delete(key)).await;
         }
+        let mut claim = self.claim(key, IfSilent::Proceed);
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             let Some(value) = entry.string()? else { return Ok(None) };
             if expiry == Expiry::Keep
                 || self.write_expiry(key, &entry, expiry).await? == Attempt::Written
@@ -180,29 +186,25 @@ impl<H: Host> Keyspace<H> {
     /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
     /// with [`KeyspaceError::Unavailable`]: a one-time code must not reach two clients.
     pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        let mut claim = self.claim(key, WithoutTurn::Fail);
-        let mut lacks_turn = false;
+        let mut claim = self.claim(key, IfSilent::Wait).deleting();
         loop {
-            let entry = self.entry_to_change(key).await?;
+            let entry = claim.entry(Purpose::Change).await?;
             let value = entry.string()?.map(<[u8]>::to_vec);
             if value.is_some() && claim.is_pending() {
-                lacks_turn = claim.wait().await.is_err();
+                claim.wait().await?;
                 continue;
             }
             self.remove(key, &entry).await?;
-            if lacks_turn && value.is_some() {
-                return Err(KeyspaceError::Unavailable);
-            }
-            return Ok(value);
+            return claim.reply(value);
         }
     }
 
     /// Appends to a string and returns its new length.
     pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
-        let mut claim = self.claim(key, WithoutTurn::Fail);
+        let mut claim = self.claim(key, IfSilent::Wait);
         let mut restarts = Restarts::new();
         loop {
-            let entry = self.entry_to_write(key).await?;
+            let entry = claim.entry(Purpose::Write).await?;
             let whole = [entry.string()?.unwrap_or_default(), value].concat();
             // Spring Session appends nothing, to create a key.
             if !value.is_empty() && claim.is_pending() {
@@ -232,16 +234,15 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<Attempt> {
         self.check_bytes(value.len())?;
         let stores_no_expiry = expiry == Expiry::Keep && self.expires_with_other_script(key, entry);
-        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
+        let time = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
         if entry.is_write_blocked {
             return Ok(Attempt::Written);
         }
-        if expiry <= entry.now {
+        if time <= entry.now {
             Box::pin(self.remove(key, entry)).await?;
             return Ok(Attempt::Written);
         }
-        let expiry =
-            if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, expiry) };
+        let time = if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, time) };
         // All writers keep the newest record, so that two writers never end each other's record.
         // `SET XX` edits even an old record, because only an edit fails if the key was just deleted
         // (rule D4).
@@ -251,7 +252,7 @@ impl<H: Host> Keyspace<H> {
             Some(record) => {
                 let mut edits = match stores_no_expiry {
                     true => vec![Edit::SetRegister(VALUE, value.into())],
-                    false => string_edits(record, value, expiry, entry.now),
+                    false => string_edits(record, value, expiry, time, entry.now),
                 };
                 edits.extend(Counters::of([record]).clear(&VALUE));
                 if self.edit(record, edits).await? == Attempt::Conflict {
@@ -262,7 +263,7 @@ impl<H: Host> Keyspace<H> {
                 let mut content = vec![Edit::SetRegister(VALUE, value.into())];
                 let predecessor = newest.map(|it| it.id.0.as_slice().into());
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
-                let new = NewRecord { key, role: STRING, expiry, content };
+                let new = NewRecord { key, role: STRING, expiry: time, content };
                 if condition == Condition::IfAbsent {
                     return match Box::pin(self.create_sole(new, entry)).await? {
                         Creation::Done(..) => Ok(Attempt::Written),
@@ -290,13 +291,15 @@ impl<H: Host> Keyspace<H> {
     }
 }
 
-/// The edits that give a record this string and this expiry.
-fn string_edits(record: &Record, value: &[u8], expiry: Time, now: Time) -> Vec<Edit> {
-    let value = Edit::SetRegister(VALUE, value.into());
-    match record.write_expiry(expiry, now) {
-        Some(expiry) => vec![value, expiry],
-        None => vec![value],
+/// The edits that give a record this string, and the `time` for which `expiry` stands.
+fn string_edits(record: &Record, value: &[u8], expiry: Expiry, time: Time, now: Time) -> Vec<Edit> {
+    let mut edits = vec![Edit::SetRegister(VALUE, value.into())];
+    // To write an expiry that is only kept would undo a concurrent `EXPIRE`.
+    if expiry != Expiry::Keep || record.expiry() != time {
+        // Even "none" is written, or the string would get the expiry of a concurrent `SET`.
+        edits.push(record.write_expiry(time, now).unwrap_or_else(|| record::expiry_edit(NEVER)));
     }
+    edits
 }
 
 #[cfg(test)]

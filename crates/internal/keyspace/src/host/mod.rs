@@ -58,6 +58,9 @@ pub trait Host: Clone + Send + Sync + 'static {
     /// probe unanswered for as long as a write would wait.
     fn misses_probe(&self, process: Incarnation) -> bool;
 
+    /// True if any other member [misses a probe](Self::misses_probe).
+    fn has_silent_member(&self) -> bool;
+
     /// Reads the first page of a range from the nodes that may have a part of it.
     fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;
 

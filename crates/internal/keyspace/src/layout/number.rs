@@ -66,11 +66,6 @@ impl Number {
         (self.0 / ONE).try_into().ok()
     }
 
-    /// True if it is nearer to zero than `steps` times `step`.
-    pub(crate) const fn is_within(self, steps: u128, step: Self) -> bool {
-        self.0.unsigned_abs() < step.0.unsigned_abs().saturating_mul(steps)
-    }
-
     pub(crate) fn checked_add(self, other: Self) -> Option<Self> {
         self.0.checked_add(other.0).map(Self)
     }

@@ -81,7 +81,7 @@ impl<'a> Key<'a> {
             register(RECORD_IDENTITY, [&[role.tag()], self.name].concat().into()),
         ];
         if expiry != NEVER {
-            edits.push(register(EXPIRES_AT, expiry.0.to_be_bytes().as_slice().into()));
+            edits.push(expiry_edit(expiry));
         }
         edits
     }
@@ -129,6 +129,14 @@ pub(crate) fn identity(data: &RecordData) -> Option<(Role, &[u8])> {
 pub(crate) fn expiry(data: &RecordData) -> Time {
     let time = data.attributes.register(EXPIRES_AT).and_then(<[u8]>::last_chunk);
     time.map_or(NEVER, |time| Time(u64::from_be_bytes(*time)))
+}
+
+/// The edit that writes an expiry which is also the latest that its record has had.
+pub(crate) fn expiry_edit(expiry: Time) -> Edit {
+    Edit::SetRegister(
+        AttributeName::from_static(EXPIRES_AT),
+        expiry.0.to_be_bytes().as_slice().into(),
+    )
 }
 
 /// If `edit` writes the expiry `time`, marks that expiry as provisional.

@@ -63,6 +63,8 @@ pub(crate) struct Entry {
     pub(crate) is_write_blocked: bool,
     /// True if the key has expired, and its records have yet to be ended.
     pub(crate) has_expired: bool,
+    /// True if a script or transaction may be between two of its writes to the key.
+    pub(crate) has_intent: bool,
     /// The cluster time of this state.
     pub(crate) now: Time,
     /// The size of the live records that are missing here, because the command reads only a part of a

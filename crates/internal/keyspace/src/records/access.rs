@@ -8,14 +8,16 @@ use protocol::{
     Ack, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
     StateRef, is_past_provisional_expiry,
 };
-use session::{Edit, RECORD_LIFE_MS_MAX, Time, UserName, VersionVector};
+use session::{Edit, Incarnation, RECORD_LIFE_MS_MAX, Time, UserName, VersionVector};
 use tokio::time::Instant;
 
 use crate::Keyspace;
 use crate::count;
 use crate::error::{KeyspaceError, Result};
 use crate::host::outcomes::{Attempt, Creation, adds, refusal};
-use crate::host::sessions::{DELETED, KeyHash, RecordData, RecordId, record_ids_of_slot};
+use crate::host::sessions::{
+    DELETED, KeyHash, RecordData, RecordId, creator_of_intent, record_ids_of_slot,
+};
 use crate::host::{Host, NewSession};
 use crate::layout::record::{self, Record};
 use crate::types::Key;
@@ -25,6 +27,8 @@ use crate::types::Key;
 pub(crate) struct FoundRecords {
     pub(crate) records: Vec<Record>,
     pub(crate) may_lack: bool,
+    /// The processes that have an [intent](crate::records::intents) beside the records.
+    pub(crate) intents: Vec<Incarnation>,
     /// When this node has read its own records, or has asked others for them.
     pub(crate) asked: Time,
 }
@@ -42,6 +46,12 @@ impl LocalRecords<'_> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (RecordId, &RecordData)> {
         let sessions = self.copies.store().sessions_in(self.ids.clone());
         sessions.filter(|(_, it)| self.user.is_none() || it.header.user.as_ref() == self.user)
+    }
+
+    /// The processes that have an [intent](crate::records::intents) beside the records.
+    pub(crate) fn intents(&self) -> impl Iterator<Item = Incarnation> {
+        let sessions = self.copies.store().sessions_in(self.ids.clone());
+        sessions.filter_map(|(_, data)| creator_of_intent(data))
     }
 
     pub(crate) fn get(&self, id: RecordId) -> Option<&RecordData> {
@@ -151,7 +161,8 @@ impl<H: Host> Keyspace<H> {
         let (first, last) = ids.into_inner();
         let mut range = KeyRange { first, last, namespace: record::namespace(database) };
         let asked = self.now();
-        let mut found = FoundRecords { records: Vec::new(), may_lack: false, asked };
+        let mut found =
+            FoundRecords { records: Vec::new(), may_lack: false, intents: Vec::new(), asked };
         loop {
             let page = self.host().read_range(&range).await?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
@@ -166,6 +177,7 @@ impl<H: Host> Keyspace<H> {
                     OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
                 }
             }
+            found.intents.extend(sessions.iter().filter_map(|(_, it)| creator_of_intent(it)));
             found.records.extend(sessions.into_iter().filter_map(|(id, it)| Record::new(id, it)));
             found.may_lack |= may_lack;
             let Some(next) = next else { return Ok(found) };
@@ -183,7 +195,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<Creation> {
         let hash = KeyHash::of(key);
         // Rule sole-session (D14).
-        let skips_backups = self.scope.skips_backups
+        let skips_backups = self.scope.may_proceed
             && !self.inner.settings.ack_required
             && self.peek_key(&hash, |local| Some(local.is_first_owner())) != Some(true);
         let level = if skips_backups { Ack::Local } else { Ack::All };

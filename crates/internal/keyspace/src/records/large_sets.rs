@@ -97,7 +97,7 @@ impl<H: Host> Keyspace<H> {
     fn part_with(&self, key: Key<'_>, wanted: &Wanted) -> Option<Entry> {
         let hash = KeyHash::of(key);
         let now = self.now();
-        let entry = self.read_current_key(&hash, now, |local| {
+        let (mut entry, intents) = self.read_current_key(&hash, now, |local| {
             let is_small = local.iter().nth(SMALL_SET_RECORDS_MAX).is_none();
             if is_small || local.may_lack() {
                 return None;
@@ -105,11 +105,12 @@ impl<H: Host> Keyspace<H> {
             let mut sets = self.inner.large_sets.0.lock();
             let set = sets.entry(hash.clone()).or_default();
             set.update(local.iter());
-            set.select(wanted, local, now)
+            Some((set.select(wanted, local, now)?, Vec::from_iter(local.intents())))
         })?;
         if !entry.exists() {
             return None;
         }
+        entry.has_intent = self.heeds_any_intent(&intents);
         self.note_read(&entry);
         Some(entry)
     }

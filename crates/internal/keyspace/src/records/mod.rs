@@ -5,6 +5,7 @@
 //!
 //! - `access`: single calls to the host, and what their outcomes mean.
 //! - `reading` and `writing`: the steps of all commands, with their waits and retries.
+//! - `intents`: shows other commands that a script or transaction uses a key.
 //! - `large_sets`: finds the few records that matter among hundreds.
 //! - `own_writes`: lets a script or transaction read what it has written.
 //! - `snapshots`: serves a busy key on a node without a copy.
@@ -14,6 +15,7 @@
 pub(crate) mod access;
 mod events;
 mod eviction;
+pub(crate) mod intents;
 pub(crate) mod large_sets;
 mod own_writes;
 pub(crate) mod reading;

@@ -42,7 +42,7 @@ impl FoundRecords {
                 records.extend(Record::new(id, data.clone()));
             }
         }
-        Self { records, may_lack: local.may_lack(), asked: now }
+        Self { records, may_lack: local.may_lack(), intents: local.intents().collect(), asked: now }
     }
 
     /// This node's records of a key. `None` if only a fetch can tell whether one of them has
@@ -158,7 +158,8 @@ impl<H: Host> Keyspace<H> {
         found.records.retain(|it| it.name() == key.name);
         let is_certain = found.is_enough(needs);
         let time = found.time_to_judge(self.now());
-        let entry = Entry::new(found.records, time);
+        let mut entry = Entry::new(found.records, time);
+        entry.has_intent = self.heeds_any_intent(&found.intents);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
     }

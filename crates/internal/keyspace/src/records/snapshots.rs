@@ -102,7 +102,9 @@ impl<H: Host> Keyspace<H> {
             for draft in snapshot.drafts.values().filter(|it| it.record.name() == key.name) {
                 records.push(Record { snapshot: Some(shared.clone()), ..draft.record.clone() });
             }
-            let entry = Entry::new(records, self.now());
+            let mut entry = Entry::new(records, self.now());
+            // This node has the lease, so only its own scripts can be running.
+            entry.has_intent = self.inner.intents.lock().contains_key(&KeyHash::of(key));
             // The command would end an expired record, which another node may have prolonged.
             if entry.dead.is_empty() {
                 // An owner may yet refuse what the command reads here.

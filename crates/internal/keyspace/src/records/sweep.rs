@@ -95,8 +95,8 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
         let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
         // Rule unknown-is-not-absent (V16): the majority may have prolonged the key, and an end
-        // from here would win over that.
-        if !is_certain {
+        // from here would win over that. So may a script whose clock has stopped.
+        if !is_certain || entry.has_intent {
             return Ok(());
         }
         let mut entry = self.purge(key, entry).await?;

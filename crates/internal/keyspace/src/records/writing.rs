@@ -57,11 +57,6 @@ impl NewRecord<'_> {
 }
 
 impl<H: Host> Keyspace<H> {
-    /// The state of a key for a write that needs to know whether it exists.
-    pub(crate) async fn entry_to_change(&self, key: Key<'_>) -> Result<Entry> {
-        self.purge(key, self.entry(key).await?).await
-    }
-
     /// The state of a key for a write that creates it if necessary. If the key exists outside of
     /// this cluster, the records merge later.
     pub(crate) async fn entry_to_write(&self, key: Key<'_>) -> Result<Entry> {
@@ -161,7 +156,7 @@ impl<H: Host> Keyspace<H> {
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
-                if !self.scope.skips_backups || self.inner.settings.ack_required {
+                if !self.scope.may_proceed || self.inner.settings.ack_required {
                     self.confirm_sole(new.key, own).await?;
                 }
                 return Ok(Creation::Done(first, own.data.version.clone()));
@@ -422,7 +417,7 @@ pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
     Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
-const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
+pub(crate) const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
     Commit {
         key: id,
         lifecycle: Lifecycle::End(reason),

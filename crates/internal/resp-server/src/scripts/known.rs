@@ -1,4 +1,4 @@
-//! The scripts that do not run in Lua, by their SHA-1. None of them needs a turn.
+//! The scripts that do not run in Lua, by their SHA-1. None of them needs a turn of its own.
 //!
 //! Two of them take a lock. Each is one `SET NX`, so a crash cannot leave a lock without its expiry.
 

@@ -96,7 +96,7 @@ pub(crate) fn run<'a>(
     script: Script,
 ) -> BoxFuture<'a, Outcome> {
     async move {
-        if let Some(reply) = known::run(&shared.keyspace, database, &script).await? {
+        if let Some(reply) = known::run(keys, database, &script).await? {
             return Ok(reply);
         }
         // One time for the turns and the thread. A client that has given up sends the script again.

@@ -15,7 +15,7 @@ use super::support::{
 
 const CLIENTS: usize = 9;
 
-/// A deletion or an addition waits this long for its turn.
+/// While a node seems silent, a deletion or an addition waits this long for its turn.
 const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// The promise holds while no node is starved, so a race that fails then runs again on a new key.
@@ -56,7 +56,9 @@ const WRITES: &[Race] = &[
     ("DEL @", "SADD @ nonce", "SCARD @"),
     ("DEL @", "ZADD @ NX 1 nonce", "ZCARD @"),
     ("ZADD @ 1 step", "ZADD @ GT CH 2 step", "ZSCORE @ step"),
+    ("DEL @", "ZADD @ 1 nonce", "ZCARD @"),
     ("DEL @", "INCR @", "GET @"),
+    ("SET @ 100", "INCR @", "GET @"),
     ("DEL @", "INCRBY @ 100", "GET @"),
     ("SET @ 5", "DECR @", "GET @"),
     ("SET @ 50", "DECRBY @ 10", "GET @"),
@@ -247,7 +249,7 @@ fn a_transaction_whose_set_is_refused_leaves_no_counter_without_an_expiry() {
 }
 
 #[test]
-fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
+fn without_its_turn_a_command_or_transaction_runs_only_if_it_deletes() {
     const HOLD: &str = "redis.call('SET', 'holding', 1)
         local digits = ('1'):rep(2e6)
         for _ = 1, 900 do
@@ -259,14 +261,15 @@ fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
     // Only the script's reply 1 shows that it has had the turns all the time.
     let attempt = || {
         client.run("DEL holding done").unwrap();
-        expect(&mut client, &[("SET code 1", "OK"), ("SET window 1", "OK")]);
-        holder.send(["EVAL", HOLD, "2", "code", "window"]).unwrap();
+        expect(&mut client, &[("SET code 1", "OK"), ("SET window 1", "OK"), ("SET other 1", "OK")]);
+        holder.send(["EVAL", HOLD, "3", "code", "window", "other"]).unwrap();
         let has_begun = (0..100).any(|_| client.run("GET holding").unwrap() != Reply::Null);
         let replies = [
             "MULTI; GET window; SET window 2; EXEC",
             "MULTI; GET code; DEL code; EXEC",
-            "MGET code window",
-            "DEL window",
+            "GET window",
+            "INCR window",
+            "DEL other",
             "SET done 1",
         ]
         .map(|commands| {
@@ -278,7 +281,12 @@ fn without_its_turn_a_transaction_runs_only_if_it_deletes() {
     let replies = wait_for("the script outlasts the commands", attempt).unwrap();
     assert_eq!(replies[0].matches("-LOADING the key is busy").count(), 2, "{replies:?}");
     assert!(replies[1].starts_with("[-LOADING") && replies[1].contains("-TRYAGAIN"), "{replies:?}");
-    assert_eq!(replies[2..], ["[nil 1]", "1", "OK"]);
+    assert!(
+        replies[2..4].iter().all(|it| it.starts_with("-LOADING the key is busy")),
+        "{replies:?}"
+    );
+    assert!(replies[4].starts_with("-TRYAGAIN"), "{replies:?}");
+    expect(&mut client, &[("MGET code window other", "[nil 1 nil]")]);
 }
 
 #[test]

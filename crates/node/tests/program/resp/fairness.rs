@@ -38,8 +38,11 @@ fn a_long_pipeline_lets_others_run() {
 
 #[test]
 fn a_long_transaction_lets_others_run() {
-    let wrap = |commands| [encode(["MULTI"]), commands, encode(["EXEC"])].concat();
-    assert_turns(wrap, |client| match replies(client, 3 + READS).pop() {
+    // With so many keys a transaction locks none, so the two can overlap.
+    let deletion = encode("DEL 1 2 3 4 5 6 7 8".split(' '));
+    let wrap =
+        |commands| [encode(["MULTI"]), deletion.clone(), commands, encode(["EXEC"])].concat();
+    assert_turns(wrap, |client| match replies(client, 4 + READS).pop() {
         Some(Reply::Array(results)) => results,
         other => panic!("EXEC answers {other:?}"),
     });

@@ -195,7 +195,7 @@ fn count_on_all(nodes: &[Node], each: usize) -> Vec<i64> {
 
 #[test]
 #[ignore = "long; `cargo x ci test` runs it"]
-fn a_limit_is_passed_by_at_most_one_for_each_other_node() {
+fn each_addition_gets_another_sum() {
     assert_eq!(count_on_all(&[Node::alone(&[])], 50), Vec::from_iter(1..=200));
     for mode in MODES {
         let nodes = start_all(&mut cluster_commands(3, mode, &[]));
@@ -204,12 +204,9 @@ fn a_limit_is_passed_by_at_most_one_for_each_other_node() {
         let replies = count_on_all(&nodes, 50);
         let has_total = |it: &mut RespClient| it.run("GET hits").unwrap() == Reply::bulk("600");
         wait_until("all additions count", || clients.iter_mut().all(has_total)).unwrap();
-        // How many additions passed a limit that should have stopped them.
-        let excess: Vec<i64> = replies.iter().zip(1..).map(|(reply, rank)| rank - reply).collect();
-        println!("{mode}: {logins} logins; a limit was passed by {:?}", excess.iter().max());
         if writes_missing_an_owner(&nodes) == 0 {
             assert_eq!(logins, 5, "{mode}");
-            assert!(excess.iter().all(|it| (0..=2).contains(it)), "{mode}: {replies:?}");
+            assert_eq!(replies, Vec::from_iter(1..=600), "{mode}");
         }
     }
 }

@@ -163,7 +163,7 @@ fn other_clients_go_on_while_a_script_computes() {
         return redis.call('GETSET', 'state', 'done')";
     let overlaps = || {
         expect(&mut other, &[("SET state new", "OK")]);
-        busy.send(["EVAL", script, "1", "state"]).unwrap();
+        busy.send(["EVAL", script, "0"]).unwrap();
         wait_until("it has begun", || other.run("GET state").unwrap() != Reply::bulk("new"))
             .unwrap();
         assert_eq!(eval(&mut other, "return 1", "1 other"), Reply::Integer(1));

@@ -170,12 +170,13 @@ fn only_the_holder_of_a_lock_releases_it() {
     assert_eq!(replies, [0, 1, 0].map(Reply::Integer));
 }
 
+/// Only the key of a script that has not declared it can change meanwhile.
 #[test]
 fn a_lock_that_changes_hands_during_its_release_stays() {
-    const SLOW_UNLOCK: &str = "redis.call('GET', KEYS[1])
+    const SLOW_UNLOCK: &str = "redis.call('GET', 'lock')
         redis.call('PUBLISH', 'checked', '')
         for _ = 1, 900 do
-            if redis.call('EXISTS', KEYS[1] .. ':taken') == 1 then
+            if redis.call('EXISTS', 'lock:taken') == 1 then
                 return redis.call(unpack(ARGV))
             end
             for _ = 1, 4000 do end
@@ -188,7 +189,7 @@ fn a_lock_that_changes_hands_during_its_release_stays() {
         let race = || {
             expect(&mut next, &[("SET lock ada", "OK")]);
             next.run("DEL lock:taken").unwrap();
-            holder.send(["EVAL", SLOW_UNLOCK, "1", "lock"].iter().chain(change)).unwrap();
+            holder.send(["EVAL", SLOW_UNLOCK, "0"].iter().chain(change)).unwrap();
             listener.read().unwrap();
             expect(&mut next, &[("PEXPIRE lock 1", "1")]);
             let is_taken = || next.run("SET lock bob NX").unwrap() == Reply::ok();

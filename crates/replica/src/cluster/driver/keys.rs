@@ -41,6 +41,18 @@ impl Driver {
         is_silent
     }
 
+    /// Probes all other members. True if one of them has no process, or misses its probe.
+    pub(crate) fn has_silent_member(&self) -> bool {
+        let members =
+            Vec::from_iter(self.peers.cluster().view.members.iter().map(|it| it.incarnation));
+        let mut is_any_silent = false;
+        for process in members {
+            is_any_silent |=
+                process.is_none_or(|it| !self.is_own_process(it) && self.misses_probe(it));
+        }
+        is_any_silent
+    }
+
     /// Waits while this process starts; false if it has not become a member in time.
     pub(crate) async fn await_first_membership(&self) -> bool {
         self.has_joined() || self.wait_until_member(&mut self.clock.now()).await

@@ -8,7 +8,8 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
-use crate::limits::MEMBERS_QUEUED_MAX;
+use crate::host::sessions::KeyHash;
+use crate::limits::{INTENT_MS, MEMBERS_QUEUED_MAX};
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, ScoreIf};
 
@@ -38,10 +39,9 @@ async fn plain_writes_and_commands_that_have_lost_need_no_turn() {
         assert_eq!(client.expire(KEY, HOUR, ExpireIf::default()).await, Ok(true));
         assert_eq!(client.hash_remove(KEY, &[b"absent"]).await, Ok(0));
         other.delete(KEY).await.unwrap();
-        assert_eq!(
-            client.set_scores(KEY, &[(b"id", 1.0)], ScoreIf::ALWAYS).await.unwrap().added,
-            1
-        );
+        other.set_scores(KEY, &[(b"id", 1.0)], ScoreIf::ALWAYS).await.unwrap();
+        let counts = client.set_scores(KEY, &[(b"id", 2.0)], ScoreIf::ALWAYS).await;
+        assert_eq!(counts.unwrap().changed, 1);
         other.delete(KEY).await.unwrap();
         other.add_members(KEY, &[b"id"]).await.unwrap();
         assert_eq!(client.add_members(KEY, &[b"id"]).await, Ok(0));
@@ -63,14 +63,14 @@ async fn a_command_that_loses_while_it_waits_answers_without_the_turn() {
 }
 
 #[tokio::test]
-async fn a_command_fetches_its_key_only_before_and_after_its_wait() {
+async fn a_command_does_not_fetch_its_key_while_it_waits() {
     let mut host = TestHost::new();
     host.has_copies = false;
     let client = host.keyspace().for_clients();
     let _turns = client.take_turns(&[KEY]).await.unwrap();
     *host.fetches.lock() = 0;
-    assert_eq!(client.add_members(KEY, &[b"id"]).await, Ok(1));
-    assert_eq!(*host.fetches.lock(), 2);
+    assert_eq!(client.add_members(KEY, &[b"id"]).await, Err(KeyspaceError::NotReady));
+    assert_eq!(*host.fetches.lock(), 1);
 }
 
 #[tokio::test]
@@ -80,12 +80,54 @@ async fn without_its_turn_a_deletion_still_deletes_but_gives_no_value_away() {
     other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
     let mut logout = pin!(client.delete(KEY));
     assert_eq!(logout.as_mut().now_or_never(), None);
-    assert_eq!(logout.await, Ok(true));
+    assert_eq!(logout.await, Err(KeyspaceError::Unavailable));
     assert_eq!(other.get(KEY).await, Ok(None));
 
     other.set(KEY, b"code", HOUR, Condition::Always).await.unwrap();
     assert_eq!(client.get_and_delete(KEY).await, Err(KeyspaceError::Unavailable));
     assert_eq!(other.get(KEY).await, Ok(None));
+}
+
+// Tests rule intent-hides-steps (Q8).
+#[tokio::test]
+async fn reads_and_plain_writes_wait_for_a_script_unless_a_member_is_silent() {
+    for (has_copies, is_silent) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut host = TestHost::new();
+        let other = host.keyspace().for_command(Instant::now(), true);
+        host.has_copies = has_copies;
+        host.has_silent_member = is_silent;
+        let client = host.keyspace().for_clients();
+        other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
+        let script = other.begin_script(other.take_turns(&[KEY]).await.unwrap());
+        assert_eq!(client.get_local(KEY, |_| ()), None);
+        let refusal = (!is_silent).then_some(KeyspaceError::NotReady);
+        assert_eq!(client.get(KEY).await.err(), refusal);
+        assert_eq!(client.set(KEY, b"bob", HOUR, Condition::Always).await.err(), refusal);
+        script.finish().await.unwrap();
+        host.until_swept(|node| node.store().sessions() == 1).await;
+        assert!(client.get(KEY).now_or_never().is_some_and(|value| value.is_ok()));
+        assert!(other.inner.intents.lock().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn bound_intent_ms() {
+    let host = TestHost::new();
+    let script = host.keyspace().for_command(Instant::now(), true);
+    let _turns = script.take_turns(&[KEY]).await.unwrap();
+    assert!(script.entry(KEY).await.unwrap().has_intent);
+    assert_eq!(script.scan(0, 0, 1).await.unwrap().keys, []);
+    host.advance_clock(std::time::Duration::from_millis(INTENT_MS));
+    let is_gone = || {
+        host.with_node(|node, now| {
+            node.handle_tick(now);
+            node.store().sessions_in(KeyHash::of(KEY).record_ids()).next().is_none()
+        })
+    };
+    assert!((0..1_000).any(|_| {
+        host.advance_clock(std::time::Duration::from_secs(1));
+        is_gone()
+    }));
 }
 
 #[tokio::test]

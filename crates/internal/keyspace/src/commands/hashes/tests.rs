@@ -113,7 +113,7 @@ async fn the_whole_hash_lasts_as_long_as_ttl_says_after_any_write() {
             );
             let fields = keys.hash(KEY).await.unwrap();
             keys.host().advance_clock(Duration::from_millis(ttl_ms - 1));
-            keys.entry_to_change(KEY).await.unwrap();
+            keys.entry_to_write(KEY).await.unwrap();
             let left = keys.hash(KEY).await.unwrap();
             // Until the first write, a record with an earlier expiry keeps that expiry.
             let may_shrink = command.is_empty() && !expiries_ms.contains(&None);

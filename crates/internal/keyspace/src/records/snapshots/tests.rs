@@ -8,8 +8,9 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{FULL_REMEMBERED_FOR, GROUP_BYTES_MAX};
+use crate::scope::command::TurnPolicy;
 use crate::test_host::{Keyspace, TestHost};
-use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, Turns};
+use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, Turn, Turns};
 
 const KEY: Key<'static> = Key { database: 0, name: b"key" };
 const MEMORY_BYTES: usize = GROUP_BYTES_MAX / 2;
@@ -45,8 +46,16 @@ impl Nodes {
     async fn queued_script(&self) -> (Keyspace, Turns<TestHost>) {
         let mut script = self.queued();
         let turns = script.take_turns(&[KEY]).await.unwrap();
-        script.scope.turns = crate::scope::command::TurnPolicy::Held;
+        script.scope.turns = TurnPolicy::Held;
         (script, turns)
+    }
+
+    /// A single command with its turn. It has no intent, so other commands read beside it.
+    async fn queued_holder(&self) -> (Keyspace, Turn<TestHost>) {
+        let mut holder = self.queued();
+        let turn = holder.take_turn_until(KEY, Instant::now() + TestHost::WAIT_MAX).await.unwrap();
+        holder.scope.turns = TurnPolicy::Held;
+        (holder, turn)
     }
 }
 
@@ -62,10 +71,10 @@ async fn get(keys: &Keyspace) -> Vec<u8> {
 async fn edits_share_one_commit_and_replies_wait_for_it() {
     let nodes = Nodes::new().await;
     set(&nodes.owner, b"0").await.unwrap();
-    let (script, _turns) = nodes.queued_script().await;
+    let (holder, _turn) = nodes.queued_holder().await;
     for sum in 1..=10 {
-        assert_eq!(script.add_integer(KEY, None, 1).await, Ok(sum));
-        assert_eq!(script.confirm_edits().now_or_never(), None);
+        assert_eq!(holder.add_integer(KEY, None, 1).await, Ok(sum));
+        assert_eq!(holder.confirm_edits().now_or_never(), None);
     }
     assert_eq!(get(&nodes.arriving()).await, b"10");
     assert_eq!(*nodes.host.commits.lock(), [10]);
@@ -75,7 +84,7 @@ async fn edits_share_one_commit_and_replies_wait_for_it() {
 async fn a_snapshot_hides_no_write_that_precedes_a_command() {
     let nodes = Nodes::new().await;
     set(&nodes.owner, b"old").await.unwrap();
-    let _script = nodes.queued_script().await;
+    let _holder = nodes.queued_holder().await;
     set(&nodes.owner, b"new").await.unwrap();
     assert_eq!(get(&nodes.queued()).await, b"old");
     assert_eq!(get(&nodes.arriving()).await, b"new");
@@ -110,8 +119,9 @@ async fn a_script_with_two_keys_learns_of_a_refusal_at_once() {
     let nodes = Nodes::new().await;
     set(&nodes.owner, b"small").await.unwrap();
     nodes.queued_script().await;
-    let script = nodes.queued();
+    let mut script = nodes.queued();
     let _turns = script.take_turns(&[KEY, Key { database: 1, ..KEY }]).await.unwrap();
+    script.scope.turns = TurnPolicy::Held;
     assert_eq!(set(&script, &vec![0; MEMORY_BYTES]).await, Err(KeyspaceError::Full));
 }
 
@@ -148,10 +158,10 @@ async fn an_expiry_that_comes_too_late_is_not_confirmed() {
 async fn a_logout_fails_no_group_that_prolongs_its_session() {
     let nodes = Nodes::new().await;
     nodes.owner.set(KEY, b"ada", Expiry::InMs(1_000), Condition::Always).await.unwrap();
-    let (script, _turns) = nodes.queued_script().await;
-    assert_eq!(script.expire(KEY, Expiry::InMs(9_000), ExpireIf::default()).await, Ok(true));
+    let (holder, _turn) = nodes.queued_holder().await;
+    assert_eq!(holder.expire(KEY, Expiry::InMs(9_000), ExpireIf::default()).await, Ok(true));
     assert_eq!(nodes.owner.delete(KEY).await, Ok(true));
-    assert_eq!(script.confirm_edits().await, Ok(()));
+    assert_eq!(holder.confirm_edits().await, Ok(()));
     assert_eq!(nodes.queued().get(KEY).await, Ok(None));
 }
 
