@@ -131,15 +131,16 @@ impl Node {
         let Some(outgoing) = self.forwarded_commits.get(number) else { return };
         let cluster = &self.cluster;
         let may_trust_copy = |owner: &Incarnation| {
-            *owner == cluster.local || cluster.may_trust_its_copies(*owner, now)
+            *owner != executor
+                && (*owner == cluster.local || cluster.may_trust_its_copies(*owner, now))
         };
-        let others =
-            cluster.placement.owners(outgoing.commit.key.slot()).filter(|it| *it != executor);
+        let slot = outgoing.commit.key.slot();
+        let awaited = cluster.placement.owners(slot).filter(may_trust_copy).count();
         let wait_until = outgoing.first_sent.plus(self.options.guarded_wait_ms());
         // A second sign-out everywhere would end the logins since the first. Its deadline is long.
         let must_wait = is_guarded(cluster, Requester::Local(outgoing.ticket), &outgoing.commit)
             && !matches!(outgoing.commit.lifecycle, Lifecycle::EndAll(_))
-            && others.filter(may_trust_copy).count() > usize::from(receipt.report.got);
+            && awaited > usize::from(receipt.report.got);
         if !must_wait || wait_until <= now {
             return self.finish_forward(number, CommitOutcome::Done(receipt));
         }
