@@ -75,6 +75,7 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     let mut relied_on = Vec::new();
     let mut turns = Vec::new();
     let mut other_written = Vec::new();
+    let mut other_read = Vec::new();
     let mut expiries = Vec::new();
     let mut sets_last_expiry = vec![false; commands.len()];
     for (name, key_use) in uses {
@@ -88,6 +89,8 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
             turns.push(name);
         } else if key_use.is_written {
             other_written.push(name);
+        } else {
+            other_read.push(name);
         }
     }
     // With more keys, some would get no turn at all. So each command takes its own.
@@ -101,6 +104,7 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     // While the transaction has turns, none of its commands may wait for a further one.
     if !turns.is_empty() {
         turns.append(&mut other_written);
+        turns.append(&mut other_read);
     }
     let only_deletes =
         commands.iter().flatten().all(|command| command.deletes() || !may_write(command));
@@ -295,7 +299,7 @@ mod tests {
             ("GET code; DEL code", "0code", ""),
             ("GET code; EXPIRE code 0", "0code", ""),
             ("SET k 0 NX EX 9; INCR k", "0k", ""),
-            ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a", "2w"),
+            ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a2b", "2w"),
         ] {
             assert_eq!(planned(lines), [turns, expiries], "{lines}");
         }
