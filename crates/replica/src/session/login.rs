@@ -290,6 +290,12 @@ impl Repository {
     ) -> Result<Option<AckReport>, Failure> {
         let end =
             |conditions| self.end_if(old.key, old.context.clone(), EndReason::Rotated, conditions);
+        // Without a user, nothing lists the other successors, and a condition holds only once.
+        let is_only_successor = async || {
+            let rivals = self.successors_of(old, new, |other| other.key != own.key).await;
+            rivals.is_some_and(|rivals| rivals.is_empty())
+                && (new.user.is_some() || old.conditions.is_empty())
+        };
         let answer = if old.conditions.is_empty() && new.step == SessionAction::Renew {
             // No session stores this name, so the condition only chooses the executor.
             let name = AttributeName::from_static(ENDED_BY);
@@ -300,7 +306,9 @@ impl Repository {
                 Ok(answer) => answer,
                 Err(_) => match end(Vec::new()).await? {
                     // The end that has come first may be that of this request.
-                    None => at_first_owner.await,
+                    None if is_only_successor().await => at_first_owner.await,
+                    // The other successor may be signed out during the wait, and then looks absent.
+                    None => return Ok(at_first_owner.await.unwrap_or(None)),
                     ended => Ok(ended),
                 },
             }
@@ -313,11 +321,8 @@ impl Repository {
         if let Some(report) = end(old.conditions.clone()).await? {
             return Ok(Some(report));
         }
-        // The executor may have ended the session for this request before it crashed. A condition
-        // holds only once, so then no other request may have a successor.
-        let rivals = self.successors_of(old, new, |other| other.key != own.key).await;
-        let has_won = rivals.is_some_and(|rivals| rivals.is_empty() || old.conditions.is_empty());
-        Ok(has_won.then_some(AckReport { asked: 1, got: 0 }))
+        // The executor may have ended the session for this request before it crashed.
+        Ok(is_only_successor().await.then_some(AckReport { asked: 1, got: 0 }))
     }
 
     /// The sessions of the new user that were made from `old` and `may_be` meant. `None` unless
