@@ -152,8 +152,6 @@ pub struct OwnLog {
     member_since: Option<Time>,
     /// Since when the members have had all sessions, or the last write-off if that is later.
     complete_since: Option<Time>,
-    /// The unsettled processes whose logs a member has lacked. They may have the only copies.
-    missed: BTreeSet<u64>,
     report: LogReport,
 }
 
@@ -188,7 +186,6 @@ impl OwnLog {
             memory: None,
             member_since: None,
             complete_since: None,
-            missed: BTreeSet::new(),
             report: LogReport::default(),
         };
         let verdict = match own.summary.history.view {

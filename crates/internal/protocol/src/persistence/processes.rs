@@ -1,6 +1,6 @@
 //! The processes that may have confirmed an end, and whether the cluster has their ends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use session::Time;
@@ -108,18 +108,21 @@ impl KnownProcesses {
         self.0.get(&start).is_some_and(|process| process.is_settled)
     }
 
+    /// A restore lacks the log of this process, which may have the only copies.
+    pub(super) fn note_missed(&mut self, start: u64, now: Time) {
+        if !self.0.contains_key(&missed_key(start)) {
+            self.settle(missed_key(start), &WRITE_OFF, now);
+        }
+    }
+
     /// Writes off each process that is long gone, unless its node is back with its log or a restore
-    /// has `missed` it.
-    pub(super) fn write_off_absent(
-        &mut self,
-        members: &Processes,
-        missed: &BTreeSet<u64>,
-        now: Time,
-    ) {
+    /// has missed it.
+    pub(super) fn write_off_absent(&mut self, members: &Processes, now: Time) {
         for (start, KnownProcess { name, seen, is_settled }) in self.0.clone() {
             let is_back = is_settled && members.values().any(|member| *member == name);
             let is_gone = !members.contains_key(&start) && now.since(seen) > LONG_ABSENCE_MS;
-            if name != WRITE_OFF && is_gone && !is_back && !missed.contains(&start) {
+            let is_missed = !is_settled && self.0.contains_key(&missed_key(start));
+            if name != WRITE_OFF && is_gone && !is_back && !is_missed {
                 self.settle(write_off_key(start), &WRITE_OFF, now);
             }
         }
@@ -147,6 +150,11 @@ impl KnownProcesses {
 /// The processes of the members.
 pub(super) fn processes_of(view: &View) -> Processes {
     view.members.iter().map(|member| (member.start, member.name.clone())).collect()
+}
+
+/// The key of the entry that protects a process from a write-off. It has the form of a write-off.
+const fn missed_key(start: u64) -> u64 {
+    start ^ (1 << 63)
 }
 
 #[cfg(test)]

@@ -394,6 +394,29 @@ fn no_log_is_written_off_that_a_restore_lacks() {
     }
 }
 
+/// Process 1 has handed its sessions over, and its node starts first.
+/// Tests rule absent-logs-are-written-off (J13).
+#[test]
+fn a_later_process_writes_off_no_log_that_a_restore_has_lacked() {
+    let now = NOW.plus(WEEK_MS);
+    for is_restart in [true, false] {
+        let mut late = restart_at(&of_earlier_cluster(2, &[1, 2]), NOW, now);
+        let log = FoundLog { sessions: 0, ..found(&of_earlier_cluster(1, &[1, 2])) };
+        let (mut early, _) = OwnLog::new(log, &name(101), 101, late.policy, NOW);
+        let changed = NOW.plus(2 * WAIT_MS);
+        serve(&mut [&mut early], NOW, changed);
+        let mut new = running(3, &[]);
+        new.policy = late.policy;
+        if is_restart {
+            let log = FoundLog { sessions: 0, served: changed, ..found(&early) };
+            early = OwnLog::new(log, &name(201), 201, late.policy, changed).0;
+        }
+        serve(&mut [&mut early, &mut new], changed, NOW.plus(4 * HOUR_MS));
+        meet(&mut [&mut early, &mut new, &mut late], &observed(now));
+        assert_eq!(late.sessions_to_read(), Some(2), "restart: {is_restart}");
+    }
+}
+
 /// Tests rule set-aside-at-start (J4).
 #[test]
 fn a_node_that_has_outlived_the_others_restores_alone_after_weeks() {

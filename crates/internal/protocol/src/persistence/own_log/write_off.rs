@@ -14,19 +14,19 @@ impl OwnLog {
     // Rule absent-logs-are-written-off (J13).
     pub(super) fn write_off_absent_logs(&mut self, observed: &Observed<'_>) {
         let mut lacks_sessions = self.view.as_ref().is_some_and(|view| !view.losses.is_empty());
-        let mut missed = std::mem::take(&mut self.missed);
+        let mut missed = Vec::new();
         for report in self.member_reports(observed).chain([&self.report]) {
             lacks_sessions |= report.sessions > 0;
             missed.extend(report.missing.keys());
         }
-        missed.retain(|start| !self.summary.processes.is_settled(*start));
-        self.missed = missed;
-
         let now = observed.now;
+        for start in missed {
+            self.summary.processes.note_missed(start, now);
+        }
         if lacks_sessions {
             self.complete_since = None;
         } else if now.since(*self.complete_since.get_or_insert(now)) > LONG_ABSENCE_MS {
-            self.summary.processes.write_off_absent(&self.members, &self.missed, now);
+            self.summary.processes.write_off_absent(&self.members, now);
             self.complete_since = Some(now);
         }
     }
