@@ -97,7 +97,9 @@ impl TestHost {
         }
         let [a, b] = [0, 1].map(|own| {
             let (name, process) = processes[own];
-            let mut node = Node::new(Options::new(process, name.into()), view.clone(), now);
+            // A write then waits about a second for a lagging owner, so a script stays in time.
+            let options = Options { ack_timeout_ms: TICK_MS, ..Options::new(process, name.into()) };
+            let mut node = Node::new(options, view.clone(), now);
             node.handle_clock(ClockState::Right);
             node.handle_reachable(processes[1 - own].1, true, now);
             Arc::new(Mutex::new(node))
