@@ -184,7 +184,7 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
-    /// with [`KeyspaceError::Unavailable`]: a one-time code must not reach two clients.
+    /// with `KeyspaceError::Unavailable`: a one-time code must not reach two clients.
     pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
         let mut claim = self.claim(key, IfSilent::Wait).deleting();
         loop {
