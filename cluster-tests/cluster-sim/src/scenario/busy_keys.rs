@@ -26,6 +26,8 @@ enum Traffic {
     Index,
     /// What Spring does with its expirations.
     Expirations,
+    /// A plain write, which takes no turn, and a deletion that must find it.
+    Fields,
     Transaction,
     Script,
 }
@@ -51,6 +53,11 @@ pub(super) fn near(cluster: &Cluster) -> Result<()> {
     check_rate(cluster, Traffic::Transaction, 300, 2 * MILLISECOND)?;
     check_rate(cluster, Traffic::Script, 300, 2 * MILLISECOND)?;
     check_rate(cluster, Traffic::Expirations, 200, 2 * MILLISECOND)?;
+    for connections in [Connections::Separate, Connections::Shared] {
+        let load = Load { traffic: Traffic::Fields, connections, per_second: 200 };
+        let answers = load.run(cluster, || ()).into_iter().collect::<Result<Vec<_>>>()?;
+        load.traffic.check(&answers)?;
+    }
     check_rate(cluster, Traffic::Index, 300, MILLISECOND / 2)
 }
 
@@ -300,6 +307,9 @@ impl Traffic {
             Self::Expirations => {
                 format!("ZADD {key} 1 {node}:{number}; ZREM {key} {node}:{number}")
             }
+            Self::Fields => {
+                format!("HSET {key} stays 1 {node}:{number} 1; HDEL {key} {node}:{number}")
+            }
             Self::Transaction => {
                 format!("MULTI; SET {key} 0 EX 900 NX; INCR {key}; PTTL {key}; EXEC")
             }
@@ -320,6 +330,7 @@ impl Traffic {
                 [vec![0; losers], vec![1; replies.len() - losers]].concat()
             }
             Self::Expirations => vec![1; replies.len()],
+            Self::Fields => replies.iter().map(|reply| *reply.max(&1)).collect(),
             Self::Transaction | Self::Script => (1..=replies.len()).collect(),
         };
         ensure!(replies == expected, "{self:?} has got the replies {replies:?}");

@@ -58,6 +58,16 @@ pub(super) fn busy_session(cluster: &Cluster) -> Result<()> {
             ensure!(answers[0].reply == Reply::Integer(0), "the logout is undone");
         }
     }
+    // A `DEL` of so many names takes no turn, so it meets the groups of the other nodes.
+    let logout = vec![(400 * MILLISECOND, format!("DEL{}", " @".repeat(1_001)))];
+    for number in 4 * NODES..8 * NODES {
+        let key = first_key + number as u64;
+        let node = number % NODES;
+        send(cluster, key, node, &[once("HSET @ user ada; EXPIRE @ 600")])?;
+        let clicks = repeated("EXPIRE @ 900 GT", 100, 8 * MILLISECOND);
+        let answers = send(cluster, key, node, &[logout.clone(), clicks.clone(), clicks])?;
+        ensure!(answers[0][0].reply == Reply::Integer(1), "the logout has found no session");
+    }
     Ok(())
 }
 
