@@ -225,7 +225,7 @@ impl Repository {
         async { into_receipt(outcome.await) }
     }
 
-    /// Records a use of the session without waiting; true if that has already taken effect.
+    /// Records a use of the session without waiting; false if this node refuses that.
     pub(crate) fn touch(&self, key: SessionKey, context: VersionVector, copy: TouchedCopy) -> bool {
         self.driver.touch(key, context, copy)
     }

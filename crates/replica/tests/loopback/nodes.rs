@@ -94,6 +94,21 @@ async fn a_test_may_move_the_clocks_right_after_a_read() {
     assert_eq!(browser.ok(app, "/whoami").await, "ada");
 }
 
+/// After a stop of all nodes, only its token says that a session may be worth waiting for.
+/// Tests rule token-is-version (K1).
+#[tokio::test]
+async fn a_late_read_renews_the_token_on_a_node_without_a_copy_too() {
+    let settings = "session.idle_timeout = '100s'\nreplication.mode = 'primary-backup'";
+    let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
+    // All sessions of a user have the same two owners.
+    for number in 1..=3 {
+        let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+        cluster.nodes().for_each(|node| node.advance_clock(Duration::from_secs(80)));
+        let answer = browser.get(cluster.app(number), "/whoami").await;
+        assert_eq!((answer.body().as_str(), set_cookies(&answer)), ("ada", 1), "on n{number}");
+    }
+}
+
 /// Balancers see the draining state before requests are refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_draining_node_says_so_and_goes_on_serving() {

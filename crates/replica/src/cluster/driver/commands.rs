@@ -151,12 +151,12 @@ impl Driver {
         self.start_commit(commit.key, &mut Some(commit), COMMIT_TIMEOUT, IfWithdrawn::Refuse);
     }
 
-    /// Records a use without waiting; true if that has already taken effect.
+    /// Records a use without waiting; false if this node refuses that.
     pub(crate) fn touch(&self, key: SessionKey, context: VersionVector, copy: TouchedCopy) -> bool {
         let pending = self.ask_to_write(key, IfWithdrawn::Refuse, |node, ticket, now| {
             node.touch(ticket, key, context, copy, now.plus(millis(COMMIT_TIMEOUT)), now);
         });
-        matches!(pending, Pending::Answered(Event::Committed(_, CommitOutcome::Done(_))))
+        matches!(pending, Pending::Answered(_) | Pending::Waiting(_))
     }
 
     /// See [`Node::hurry_touches`].
