@@ -203,7 +203,7 @@ impl Replica {
     }
 
     /// Completes with a reason if this node cannot continue: a task or its network endpoint has
-    /// failed. End the process then.
+    /// failed, or it has lost the folder of its session log. End the process then.
     pub async fn failed(&self) -> String {
         let mut fatal = self.shared.fatal.clone();
         match fatal.wait_for(Option::is_some).await {

@@ -14,6 +14,7 @@ use session::Time;
 use super::file::Unreadable;
 use super::writer::{Restored, Scope, Writer};
 use super::{PersistenceStatus, Stores};
+use crate::fatal::Fatal;
 
 /// How often all changes are written. With the time for the sync, a crash loses a second at most.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(750);
@@ -27,6 +28,9 @@ const NOTICE_TIME: Duration = Duration::from_secs(600);
 /// A write that takes longer is reported, and views no longer wait for it. Logouts have begun to
 /// fail by then.
 const HANGS_AFTER: Duration = Duration::from_millis(protocol::limits::SYNC_WAIT_MS);
+
+const FOLDER_LOST: &str = "this node has lost its folder in persistence.dir, because another process \
+                           took it for crashed; restart this node";
 
 /// The log of this process. No method waits for the disk.
 pub(crate) struct LogControl {
@@ -175,7 +179,7 @@ impl LogControl {
 
     /// The work of the writing thread, until [`close`](Self::close). False if the next process
     /// will not find all changes.
-    pub(super) fn run(&self, mut writer: Writer, stores: &impl Stores) -> bool {
+    pub(super) fn run(&self, mut writer: Writer, stores: &impl Stores, fatal: &Fatal) -> bool {
         let mut next_flush = Instant::now();
         let mut next_cleanup = Instant::now();
         loop {
@@ -196,6 +200,10 @@ impl LogControl {
                 stores,
                 if is_due || is_closing { Scope::All } else { Scope::Awaited },
             );
+            // Rule free-logs-are-borrowed (J12): the log would lack every later end, and still count.
+            if writer.has_failed() && writer.folder().is_lost() {
+                fatal.note(FOLDER_LOST.to_owned());
+            }
             if is_closing {
                 self.publish(&writer);
                 writer.purge_if_empty(stores);

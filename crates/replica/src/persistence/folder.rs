@@ -164,6 +164,11 @@ impl Folder {
         self.lock.as_ref().is_some_and(|lock| lock.claim.as_ref().is_none_or(Claim::is_held))
     }
 
+    /// True if another process has taken over the folder, or has revoked the claim of this one.
+    pub(super) fn is_lost(&self) -> bool {
+        self.lock.is_some() && !self.is_locked()
+    }
+
     /// Fails unless this process has the folder. A sync before that check reaches the next process.
     pub(super) fn check_lock(&self) -> io::Result<()> {
         match self.lock {

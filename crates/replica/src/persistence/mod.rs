@@ -239,10 +239,12 @@ impl OpenLog {
         let run = move || {
             // A sync releases messages, which this thread sends.
             let _context = runtime.enter();
-            catch_unwind(AssertUnwindSafe(|| shared.run(writer, &*stores))).unwrap_or_else(|_| {
-                fatal.note("the session log has failed; restart this node".to_owned());
-                false
-            })
+            catch_unwind(AssertUnwindSafe(|| shared.run(writer, &*stores, &fatal))).unwrap_or_else(
+                |_| {
+                    fatal.note("the session log has failed; restart this node".to_owned());
+                    false
+                },
+            )
         };
         let thread = std::thread::Builder::new().name("replica-log".to_owned()).spawn(run);
         LogThread { control, thread: Mutex::new(Some(thread.expect("a thread can be started"))) }

@@ -159,6 +159,10 @@ impl Writer {
         self.compaction.is_some()
     }
 
+    pub(super) const fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
     pub(super) const fn has_foreign_log(&self) -> bool {
         matches!(self.disk, Disk::Foreign)
     }

@@ -534,6 +534,27 @@ fn a_process_whose_folder_was_taken_over_leaves_the_log_alone_and_confirms_no_lo
     assert!(start().is_alive(5));
 }
 
+/// Its log would lack the logouts that other nodes hand over, and a restore would rely on it.
+/// Tests rule free-logs-are-borrowed (J12).
+#[test]
+fn a_process_whose_claim_was_revoked_cannot_continue() {
+    for is_revoked in [false, true] {
+        let dir = with_log(GOLDEN);
+        let folder = Folder::without_shared_locks(dir.path(), Duration::ZERO).unwrap();
+        let mut paused = Process::start_in(folder, &[1], NOW);
+        if is_revoked {
+            claim::revoke_abandoned(&dir.path().join("n1/owner"), Duration::ZERO).unwrap();
+        } else {
+            paused.log.writer.fail(&std::io::Error::other("the disk is full"));
+        }
+        assert_eq!(paused.log_out(3), !is_revoked);
+        let fatal = Fatal::new();
+        paused.log.control.close();
+        paused.log.control.run(paused.log.writer, &paused.stores, &fatal);
+        assert_eq!(fatal.subscribe().borrow().is_some(), is_revoked);
+    }
+}
+
 /// Tests rule no-second-cluster (G11).
 #[test]
 fn bound_foreign_log_wait_ms() {

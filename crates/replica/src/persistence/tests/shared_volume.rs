@@ -84,7 +84,7 @@ impl Volume {
 
     fn exit(&mut self, name: char, Process { log, stores }: Process) {
         log.control.close();
-        assert!(log.control.run(log.writer, &stores));
+        assert!(log.control.run(log.writer, &stores, &Fatal::new()));
         self.note_write(name);
     }
 
