@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use replica::keyspace::{Condition, ExpireIf, Expiry, Key};
 
 use super::keys;
-use crate::choices::{SECOND, in_turn, shuffled, up_to};
+use crate::choices::{SECOND, in_turn, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
 use crate::users::Users;
@@ -165,27 +165,36 @@ pub(super) fn old_log_returns(cluster: &Cluster) -> Result<()> {
     users.check(cluster)
 }
 
-/// The log of n3 has two keys without an expiry. One then gets an expiry and is deleted, so its
-/// tombstone is short. The other nodes restart together before n3 returns.
-// Tests rule absent-logs-are-written-off (J13).
-pub(super) fn old_log_has_deleted_key(cluster: &Cluster) -> Result<()> {
-    const DELETED: Key<'_> = Key { database: 0, name: &[0] };
-    const KEPT: Key<'_> = Key { database: 0, name: &[1] };
-    const DAY: Expiry = Expiry::InMs(24 * 3_600_000);
+const DELETED: Key<'_> = Key { database: 0, name: &[0] };
+const KEPT: Key<'_> = Key { database: 0, name: &[1] };
+
+/// Three nodes whose logs have two keys without an expiry.
+fn logged_keys(cluster: &Cluster) -> Result<()> {
     logged(cluster, 3)?;
     for key in [DELETED, KEPT] {
         cluster.call(0, async move |app| {
             app.keyspace().set(key, &[1], Expiry::Never, Condition::Always).await
         })??;
     }
-    sleep(SECOND);
-    cluster.end(&[2], End::PowerLoss)?;
-    cluster.await_health(HEALS_WITHIN)?;
+    sleep(2 * SECOND);
+    Ok(())
+}
+
+/// A key that gets an expiry so soon after its creation leaves a short tombstone.
+fn give_expiry(cluster: &Cluster) -> Result<()> {
+    const DAY: Expiry = Expiry::InMs(24 * 3_600_000);
     cluster
         .call(0, async |app| app.keyspace().expire(DELETED, DAY, ExpireIf::default()).await)??;
-    let_time_pass(cluster, in_turn(cluster, &[Duration::from_hours(2), SECOND]))?;
-    sleep(10 * SECOND);
+    Ok(())
+}
+
+fn delete_key(cluster: &Cluster) -> Result<()> {
     ensure!(cluster.call(0, async |app| app.keyspace().delete(DELETED).await)??, "no such key");
+    Ok(())
+}
+
+/// The first two nodes stop, and weeks later all three start.
+fn check_keys_after_weeks(cluster: &Cluster) -> Result<()> {
     cluster.end(&[0, 1], End::Sigterm)?;
     sleep(THREE_WEEKS);
     cluster.form(3)?;
@@ -195,6 +204,51 @@ pub(super) fn old_log_has_deleted_key(cluster: &Cluster) -> Result<()> {
         ensure!(values == [None, Some(1)], "n{} reads {values:?}", node + 1);
     }
     Ok(())
+}
+
+/// A key is deleted after n3 was removed: soon after, or when its log is written off.
+// Tests rule absent-logs-are-written-off (J13).
+pub(super) fn old_log_has_deleted_key(cluster: &Cluster) -> Result<()> {
+    logged_keys(cluster)?;
+    cluster.end(&[2], End::PowerLoss)?;
+    cluster.await_health(HEALS_WITHIN)?;
+    give_expiry(cluster)?;
+    let_time_pass(cluster, in_turn(cluster, &[Duration::from_hours(2), SECOND]))?;
+    sleep(10 * SECOND);
+    delete_key(cluster)?;
+    check_keys_after_weeks(cluster)
+}
+
+/// A key is deleted or renamed while the crashed n3 is still a member.
+// Tests rule unrestored-is-not-absent (J7).
+pub(super) fn key_ends_before_removal(cluster: &Cluster) -> Result<()> {
+    logged_keys(cluster)?;
+    cluster.end(&[2], one_of([End::PowerLoss, End::Sigkill]))?;
+    give_expiry(cluster)?;
+    if in_turn(cluster, &[true, false]) {
+        delete_key(cluster)?;
+    } else {
+        cluster
+            .call(0, async |app| app.keyspace().rename(DELETED, &[2], Condition::Always).await)??;
+    }
+    cluster.await_health(HEALS_WITHIN)?;
+    check_keys_after_weeks(cluster)
+}
+
+/// A key is deleted after two nodes have restored without the log of n3.
+// Tests rules spare-log (J9), absent-logs-are-written-off (J13).
+pub(super) fn spare_log_has_deleted_key(cluster: &Cluster) -> Result<()> {
+    logged_keys(cluster)?;
+    cluster.end(&[0, 1, 2], End::Sigterm)?;
+    (0..2).try_for_each(|node| cluster.start(node))?;
+    cluster.await_health(HEALS_WITHIN)?;
+    for node in 0..2 {
+        cluster.await_status(node, "it has restored", |it| it.restore.is_none())?;
+    }
+    sleep(SECOND);
+    give_expiry(cluster)?;
+    delete_key(cluster)?;
+    check_keys_after_weeks(cluster)
 }
 
 /// Starts two nodes, and returns before the first has the ends of any other.

@@ -295,3 +295,15 @@ fn expect_signed_in(cluster: &Cluster, devices: &mut [Client], expected: usize) 
     ensure!(count == expected, "{count} devices are signed in instead of {expected}");
     Ok(())
 }
+
+/// Two of three nodes are a majority, so neither may log that it lacks one.
+pub(super) fn one_of_three_is_killed(cluster: &Cluster) -> Result<()> {
+    cluster.form(3)?;
+    sleep(10 * SECOND);
+    crate::warnings::take();
+    cluster.end(&[cluster.any_running()], End::Sigkill)?;
+    sleep(30 * SECOND);
+    let warnings = crate::warnings::take();
+    ensure!(!warnings.contains("majority"), "the nodes have warned: {warnings}");
+    cluster.await_health(HEALS_WITHIN)
+}

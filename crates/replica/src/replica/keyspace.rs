@@ -8,6 +8,7 @@ pub use ::keyspace::{
     Kind, Message, NAME_BYTES_MAX, Result, ScanPage, ScoreIf, SetOutcome, Ttl,
 };
 use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use protocol::{
     Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
@@ -21,12 +22,18 @@ use crate::replica::Replica;
 /// The keys of a node.
 pub type Keyspace = ::keyspace::Keyspace<Replica>;
 
-/// How operators reach the keyspace of a node, once it has started.
+/// For this many milliseconds after a write that an owner has missed, the log of that owner counts as
+/// absent. That covers the rest of a command, and its repetition by the client.
+const MISSED_WRITE_MS: u64 = 10_000;
+
+/// What a node keeps for its keyspace, and how operators reach that once it has started.
 #[derive(Default)]
 pub(crate) struct KeyspaceLink {
     keyspace: OnceLock<WeakKeyspace<Replica>>,
     has_keys: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     risk: Mutex<Option<PortRisk>>,
+    /// When an owner last missed a write, if this node has a log.
+    missed_write: Mutex<Option<Time>>,
 }
 
 /// What is wrong with `resp.move_from` on this node or on another.
@@ -142,7 +149,9 @@ impl Host for Replica {
     }
 
     fn may_restore_sessions(&self) -> bool {
+        let missed_write = *self.shared.keyspace.missed_write.lock();
         self.shared.driver.may_restore_sessions()
+            || missed_write.is_some_and(|at| self.cluster_time().since(at) < MISSED_WRITE_MS)
     }
 
     fn read_own_copies<R>(
@@ -191,7 +200,15 @@ impl Host for Replica {
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> impl Future<Output = CommitOutcome> {
-        self.shared.driver.commit_within(commit, timeout, IfWithdrawn::Refuse)
+        let outcome = self.shared.driver.commit_within(commit, timeout, IfWithdrawn::Refuse);
+        // Rule unrestored-is-not-absent (J7): that owner may have crashed, and is not removed yet.
+        outcome.inspect(|outcome| {
+            let is_missed = *outcome == CommitOutcome::Unknown
+                || matches!(outcome, CommitOutcome::Done(it) if !it.report.is_reached());
+            if is_missed && self.shared.log.is_some() {
+                *self.shared.keyspace.missed_write.lock() = Some(self.cluster_time());
+            }
+        })
     }
 
     fn commit_detached(&self, commit: Commit) {

@@ -46,6 +46,22 @@ async fn find_all(keys: &Keyspace, names: &BTreeSet<String>) {
     }
 }
 
+/// While a log is absent, a deletion also ends the earlier records of its key.
+/// Tests rule unrestored-is-not-absent (J7).
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_deletion_leaves_a_logout_final_while_a_log_is_absent() {
+    let mut cluster = Cluster::in_step(Members::Agreed, 3, "persistence.dir = 'logs'").await;
+    let keys = keyspace(cluster.node(1));
+    set(&keys, "final:1", b"").await.unwrap();
+    cluster.crash(3);
+    cluster.ready().await;
+    assert_eq!(keys.delete(key("final:1")).await, Ok(true));
+    cluster.nodes().for_each(|node| node.advance_clock(Duration::from_secs(2)));
+    assert_eq!(keys.delete(key("final:1")).await, Ok(false));
+    set(&keys, "final:1", b"").await.unwrap();
+    assert_eq!(keys.kind(key("final:1")).await, Ok(None));
+}
+
 /// Nodes that serve no keys themselves hold them all the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_stay_while_nodes_leave_join_and_crash() {

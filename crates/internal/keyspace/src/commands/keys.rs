@@ -175,6 +175,7 @@ impl<H: Host> Keyspace<H> {
                 self.block_writes(key, &source).await?;
                 self.end_all(&source.live[1..], DISCARDED).await?;
                 self.end_all(&replaced.live, DISCARDED).await?;
+                self.end_unrestored(key, &source).await?;
                 return Ok(true);
             }
             // The copy must not outlive a logout.
@@ -224,9 +225,7 @@ impl<H: Host> Keyspace<H> {
         if marker? == Marker::NoRoom {
             self.block_writes(key, entry).await?;
         }
-        if self.host().may_restore_sessions() {
-            self.end_unrestored(key, entry.now).await?;
-        }
+        self.end_unrestored(key, entry).await?;
         if entry.exists() {
             self.announce("del", key);
         }

@@ -374,11 +374,16 @@ impl<H: Host> Keyspace<H> {
     }
 
     /// Ends the records of a key that a session log may yet restore. It ends only records that are
-    /// older than a restart, so a record that another node creates at this moment stays.
+    /// older than a restart, so a record that another node creates at this moment stays. So does the
+    /// marker of an earlier deletion.
     // Rule unrestored-is-not-absent (J7).
-    pub(crate) async fn end_unrestored(&self, key: Key<'_>, now: Time) -> Result<()> {
-        let commit = KeyHash::of(key).ending_all(now.minus(2 * SKEW_MS_MAX));
-        Box::pin(self.commit_once(commit)).await.map(drop)
+    pub(crate) async fn end_unrestored(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+        if !self.host().may_restore_sessions() {
+            return Ok(());
+        }
+        let markers = entry.markers.iter().map(Record::created);
+        let before = markers.fold(entry.now.minus(2 * SKEW_MS_MAX), Time::min);
+        Box::pin(self.commit_once(KeyHash::of(key).ending_all(before))).await.map(drop)
     }
 
     /// Ends records, in this order.

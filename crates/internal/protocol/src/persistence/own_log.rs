@@ -344,6 +344,7 @@ impl OwnLog {
         for (start, name) in processes {
             if !self.members.contains_key(start) {
                 self.summary.processes.settle(*start, name, now);
+                self.summary.processes.note_missed(*start, now);
                 self.list_version += 1;
             }
         }

@@ -108,21 +108,41 @@ impl KnownProcesses {
         self.0.get(&start).is_some_and(|process| process.is_settled)
     }
 
-    /// A restore lacks the log of this process, which may have the only copies.
+    /// A restore lacks the log of this process, which may have the only copies, or has gone on
+    /// without its node.
     pub(super) fn note_missed(&mut self, start: u64, now: Time) {
-        if !self.0.contains_key(&missed_key(start)) {
+        if !self.was_missed(start) {
             self.settle(missed_key(start), &WRITE_OFF, now);
         }
     }
 
-    /// Writes off each process that is long gone, unless its node is back with its log or a restore
-    /// has missed it.
+    fn was_missed(&self, start: u64) -> bool {
+        self.0.contains_key(&missed_key(start))
+    }
+
+    /// The processes that are no members, unless their nodes are back with their logs.
+    fn absent(&self, members: &Processes) -> impl Iterator<Item = (u64, &KnownProcess)> {
+        let is_back =
+            |it: &KnownProcess| it.is_settled && members.values().any(|name| *name == it.name);
+        let all = self.0.iter().map(|(start, process)| (*start, process));
+        all.filter(move |(start, it)| {
+            it.name != WRITE_OFF && !members.contains_key(start) && !is_back(it)
+        })
+    }
+
+    /// True if the log of an absent process may yet bring sessions. A process that was missed has
+    /// not emptied its log, even if it is settled.
+    pub(super) fn expects_log(&self, members: &Processes) -> bool {
+        self.absent(members).any(|(start, it)| {
+            (!it.is_settled || self.was_missed(start)) && !self.is_written_off(start, it.seen)
+        })
+    }
+
+    /// Writes off each absent process that is long gone, unless a restore still misses it.
     pub(super) fn write_off_absent(&mut self, members: &Processes, now: Time) {
-        for (start, KnownProcess { name, seen, is_settled }) in self.0.clone() {
-            let is_back = is_settled && members.values().any(|member| *member == name);
-            let is_gone = !members.contains_key(&start) && now.since(seen) > LONG_ABSENCE_MS;
-            let is_missed = !is_settled && self.0.contains_key(&missed_key(start));
-            if name != WRITE_OFF && is_gone && !is_back && !is_missed {
+        for (start, process) in self.clone().absent(members) {
+            let is_missed = !process.is_settled && self.was_missed(start);
+            if now.since(process.seen) > LONG_ABSENCE_MS && !is_missed {
                 self.settle(write_off_key(start), &WRITE_OFF, now);
             }
         }
@@ -152,7 +172,7 @@ pub(super) fn processes_of(view: &View) -> Processes {
     view.members.iter().map(|member| (member.start, member.name.clone())).collect()
 }
 
-/// The key of the entry that protects a process from a write-off. It has the form of a write-off.
+/// The key of the entry that marks a process as missed. It has the form of a write-off.
 const fn missed_key(start: u64) -> u64 {
     start ^ (1 << 63)
 }

@@ -38,6 +38,7 @@ impl OwnLog {
         let Some(view) = history.view else { return };
         processes.note_running(&view.members, found.served);
         history.starts.iter().for_each(|start| processes.settle(*start, name, now));
+        processes.note_missed(view.writer, now);
         let mut last = Stop::new(view, found.served, false, &processes, now);
         last.sessions = found.sessions;
         stops.push(last);

@@ -10,7 +10,7 @@ impl OwnLog {
     // Rule unrestored-is-not-absent (J7).
     pub(super) fn make_report(&self, observed: &Observed<'_>, is_informed: bool) -> LogReport {
         let mut report = LogReport { has_copies: observed.has_copies, ..LogReport::default() };
-        if self.lacks_process() || !self.summary.stops.is_empty() {
+        if self.summary.processes.expects_log(&self.members) || !self.summary.stops.is_empty() {
             report.unrestored = Unrestored::Possible;
         }
         let is_joining = |name: &MemberName| self.members.values().all(|member| member != name);

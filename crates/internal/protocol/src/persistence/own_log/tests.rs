@@ -368,10 +368,27 @@ fn a_log_that_was_borrowed_or_given_up_is_written_off_too() {
     borrower.borrow_log(FoundLog { sessions: 0, ..found(&old) }, &name(2), NOW);
     without.give_up(&[(2, name(2))].into(), NOW);
     for mut log in [borrower, without] {
+        serve(&mut [&mut log], NOW, NOW.plus(LONG_ABSENCE_MS));
+        assert_eq!(log.report.unrestored, Unrestored::Possible, "its folder still has sessions");
         let stopped = NOW.plus(2 * HOUR_MS);
-        serve(&mut [&mut log], NOW, stopped);
+        serve(&mut [&mut log], stopped, stopped);
+        assert_eq!(log.report.unrestored, Unrestored::Nothing);
         assert!(!returns_after_restart(&old, &log, stopped));
     }
+}
+
+/// Tests rule unrestored-is-not-absent (J7).
+#[test]
+fn no_deletion_prepares_for_a_late_log_that_is_back() {
+    let [mut early, late] =
+        [1, 2].map(|start| restart_at(&of_earlier_cluster(start, &[1, 2]), NOW, NOW));
+    // The same name, and so the same folder.
+    let mut view = agreed(52, &[&[101, 102]]);
+    view.members[1].name = name(2);
+    serve(&mut [&mut early], NOW, NOW);
+    early.handle_view(&view, NOW);
+    early.summary.processes.merge(late.summary.processes.clone(), &early.members);
+    assert!(!early.summary.processes.expects_log(&early.members));
 }
 
 /// Process 1 waits with its sessions, or has none because it has handed them over before it left.

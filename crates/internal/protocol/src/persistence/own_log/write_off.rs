@@ -4,8 +4,6 @@
 //! machine that was replaced. But later tombstones may be short, so from then on the log must bring no
 //! sessions. The lists of processes record the write-off, so it outlasts a stop of all nodes.
 
-use session::Time;
-
 use super::{Observed, OwnLog};
 use crate::limits::LONG_ABSENCE_MS;
 
@@ -29,14 +27,5 @@ impl OwnLog {
             self.summary.processes.write_off_absent(&self.members, now);
             self.complete_since = Some(now);
         }
-    }
-
-    /// True if the log of an absent process may yet bring sessions.
-    pub(super) fn lacks_process(&self) -> bool {
-        let known = &self.summary.processes;
-        let may_return = |start, seen: Time| {
-            !self.members.contains_key(&start) && !known.is_written_off(start, seen)
-        };
-        known.unsettled().any(|(start, _, seen)| may_return(start, seen))
     }
 }
