@@ -84,9 +84,10 @@ pub(super) fn operate(
         users.push(Visitor::signed_in(Site::Readme, &format!("user{number}"), balancer)?);
     }
     // After the first step, the volume has more folders than the service has containers.
-    let steps: [Step<'_>; 5] = [
+    let steps: [Step<'_>; 6] = [
         ("scaling to 5 and back", REPLICAS, &|| project.scale_under_load(&[5, REPLICAS])),
         ("a deploy", REPLICAS, &|| project.deploy()),
+        ("a deploy that goes from 5 to 3", REPLICAS, &|| project.deploy_fewer()),
         ("a crash of all containers", REPLICAS, &|| project.crash()),
         ("down and up", REPLICAS, &|| project.down_and_up()),
         ("scaling to 2", 2, &|| project.scale_under_load(&[2])),
@@ -185,16 +186,26 @@ impl Project<'_> {
     }
 
     fn scale(&self, size: usize) -> Result<()> {
-        let file = fs::read_to_string(recipe("docker/compose.yaml"))?
-            .replace(&format!("replicas: {REPLICAS}"), &format!("replicas: {size}"));
-        fs::write(self.folder.path().join("compose.yaml"), file)?;
+        self.write_replicas(size)?;
         self.compose(&["up", "-d", "--no-recreate"])?;
         self.wait_until_balanced(size).map(drop)
     }
 
+    fn write_replicas(&self, size: usize) -> Result<()> {
+        let file = fs::read_to_string(recipe("docker/compose.yaml"))?
+            .replace(&format!("replicas: {REPLICAS}"), &format!("replicas: {size}"));
+        Ok(fs::write(self.folder.path().join("compose.yaml"), file)?)
+    }
+
+    fn deploy_fewer(&self) -> Result<()> {
+        self.scale(5)?;
+        self.write_replicas(REPLICAS)?;
+        self.deploy()
+    }
+
     fn deploy(&self) -> Result<()> {
         let dockerfile = self.folder.path().join("Dockerfile");
-        fs::write(&dockerfile, fs::read_to_string(&dockerfile)? + "ENV VERSION=2\n")?;
+        fs::write(&dockerfile, fs::read_to_string(&dockerfile)? + "ENV VERSION=$VERSION+\n")?;
         let old = self.compose(&["ps", "-q", "app"])?;
         self.compose(&[&self.engine.up()[..], &["--build"]].concat())?;
         let new = self.compose(&["ps", "-q", "app"])?;

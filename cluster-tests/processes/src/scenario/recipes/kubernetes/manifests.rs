@@ -1,17 +1,27 @@
 //! The manifests in `configs/kubernetes`: rollouts, evictions, and a stop and a crash of all pods.
 
+use std::path::Path;
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 
 use super::api::Api;
-use super::pods::Pods;
+use super::pods::{Pod, Pods};
 use super::site::Site;
 use super::traffic::Traffic;
 use super::{RELEASE, REPLICAS, run_cases};
+use crate::client::Client;
 use crate::scenario::{ScenarioReport, ScenarioRun, recipe};
 use crate::wait::{UNSAVED_TIME, in_background, run_for};
 
 /// The application beside the sidecar. Without a request, a busy host gives it almost no processor time.
 const FLASK: &str = "image: flask:1\n          resources: {requests: {cpu: 250m}}";
+
+/// More than the `cache` in the `Corefile`.
+const DNS_CACHE_TIME: Duration = Duration::from_secs(35);
+
+/// With `cluster.expect = 1`, a node whose seeds have no address founds a cluster after 20 s.
+const STALL_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Workload {
@@ -45,8 +55,9 @@ fn operate(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
     pods.check_mode()?;
     let mut traffic = Traffic::begin(site, &pods)?;
     traffic.during(|| {
+        begin_rollout_without_dns(site, workload, &pods)?;
         site.step("rolling out");
-        site.kubectl(&["rollout", "restart", workload.object()])?;
+        apply_file(site, &recipe("kubernetes/service.yaml"))?;
         let pods = pods.wait_until_replaced()?;
         site.step("evicting a pod");
         site.kubectl(&["wait", "pdb", RELEASE, "--for=condition=DisruptionAllowed"])?;
@@ -71,6 +82,26 @@ fn operate(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
         traffic.report.merge(crash_all_applications(site, workload)?);
     }
     Ok(traffic.report)
+}
+
+/// Deletes the name of the seeds. The first new pod stalls the rollout, and names both ways out.
+fn begin_rollout_without_dns(site: &Site<'_>, workload: Workload, old: &Pods<'_>) -> Result<()> {
+    site.step("beginning a rollout without DNS");
+    site.kubectl(&["delete", "service", &format!("{RELEASE}-nodes")])?;
+    run_for(DNS_CACHE_TIME);
+    site.kubectl(&["rollout", "restart", workload.object()])?;
+    let waits = |pod: &Pod| {
+        let Ok(node) = pod.node_address() else { return false };
+        let health = Client::new().get(node, "/health");
+        let remedies = ["cluster.expect = 1", "members recover"];
+        health.is_ok_and(|it| it.status == 503 && remedies.iter().all(|way| it.body.contains(way)))
+    };
+    site.wait_for_pods("a new pod waits", |pods| pods.iter().any(waits))?;
+    run_for(STALL_TIME);
+    let mut new = site.wait_for_pods("the pods are listed", |_| true)?;
+    new.retain(|pod| !old.list.contains(pod));
+    ensure!(new.len() == 1 && waits(&new[0]), "the rollout has gone on");
+    Ok(())
 }
 
 fn crash_all_applications(site: &Site<'_>, workload: Workload) -> Result<ScenarioReport> {
@@ -107,10 +138,12 @@ fn apply(site: &Site<'_>, workload: Workload) -> Result<()> {
     }
     let edited = tempfile::NamedTempFile::new()?;
     std::fs::write(&edited, manifest)?;
-    for file in [&recipe("kubernetes/service.yaml"), edited.path()] {
-        site.kubectl(&["apply", "--validate=strict", "-f", &file.to_string_lossy()])?;
-    }
-    Ok(())
+    apply_file(site, &recipe("kubernetes/service.yaml"))?;
+    apply_file(site, edited.path())
+}
+
+fn apply_file(site: &Site<'_>, file: &Path) -> Result<()> {
+    site.kubectl(&["apply", "--validate=strict", "-f", &file.to_string_lossy()]).map(drop)
 }
 
 fn scale<'s>(site: &'s Site<'_>, workload: Workload, size: usize) -> Result<Pods<'s>> {

@@ -42,6 +42,11 @@ impl Pod {
         Ok(SocketAddr::new(text(&self.0["status"]["podIP"]).parse()?, port))
     }
 
+    /// Where its node answers `/health`.
+    pub(super) fn node_address(&self) -> Result<SocketAddr> {
+        self.address(if self.sidecar().is_some() { SIDECAR_PORT } else { APPLICATION_PORT })
+    }
+
     pub(super) fn application(&self) -> &Value {
         &self.0["spec"]["containers"][0]
     }
@@ -96,8 +101,7 @@ impl<'p> Pods<'p> {
     pub(super) fn new(site: &'p Site<'p>, list: Vec<Pod>) -> Result<Self> {
         let http = NodeAddresses::unknown(list.len());
         for (node, pod) in list.iter().enumerate() {
-            let port = if pod.sidecar().is_some() { SIDECAR_PORT } else { APPLICATION_PORT };
-            http.set(node, pod.address(port)?);
+            http.set(node, pod.node_address()?);
         }
         let mut pods = Self { site, list, http, names: Vec::new() };
         for node in pods.running() {
