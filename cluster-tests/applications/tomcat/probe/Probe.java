@@ -14,7 +14,8 @@ import org.apache.tomcat.util.modeler.Registry;
  *
  * <p>Arguments: a folder for files, our jar, the Redis ports of two nodes, and perhaps the jar
  * of the latest release. The property `only` is a regular expression that selects checks by
- * their names. {@link Hangs} needs two more properties.
+ * their names. The property `recorded` is the folder for {@link RecordedSession}, and {@link Hangs}
+ * needs two more.
  */
 public final class Probe {
     interface Check {
@@ -65,7 +66,7 @@ public final class Probe {
         new Passwords(delta, ours).run();
         if (arguments.length > 4) {
             new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[4]), jar)).run();
-            new RecordedSession(ours, folder.resolve("recorded-session.txt")).run();
+            new RecordedSession(ours, Path.of(System.getProperty("recorded"))).run();
         }
         new Hangs(ours).run();
     }

@@ -28,9 +28,6 @@ const LIBRARIES: &str = "annotations-api api catalina catalina-ha coyote jaspic-
 const OLD_FILES: [&str; 4] =
     ["crates/tomcat", "scripts/packaging/tomcat.sh", "LICENSE-APACHE", "LICENSE-MIT"];
 
-/// The fields of a session that an early jar has stored.
-const RECORDED_SESSION: &str = "recorded-session.txt";
-
 pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     let jars = env::var("TOMCAT_JARS").unwrap_or_else(|_| DEFAULT_JARS.to_owned());
     let java = env::var("JAVA").unwrap_or_else(|_| "java".to_owned());
@@ -69,6 +66,7 @@ pub(in crate::scenario) fn probe(run: &ScenarioRun<'_>) -> Result<ScenarioReport
     let mut probe = Command::new(&java);
     probe.arg(format!("-DfirstNode={}", cluster.process(0)?.id()));
     probe.arg(format!("-DsecondHttp={}", cluster.http(1)));
+    probe.arg(format!("-Drecorded={}", source("recorded")));
     probe.args(JAVA_OPTIONS.split(' ')).args(["-cp", &class_path, "Probe"]);
     probe.arg(folder).arg(jar).args(&ports[..2]).args(old_jar);
     let output = probe.output().with_context(|| format!("cannot run {java}"))?;
@@ -98,7 +96,6 @@ fn build_old_jar(folder: &Path) -> Result<PathBuf> {
 
 /// Compiles the probe for the package in which this Tomcat has the Servlet API.
 fn compile(folder: &Path, class_path: &str, package: &str) -> Result<()> {
-    fs::copy(source(RECORDED_SESSION), folder.join(RECORDED_SESSION))?;
     let mut javac = Command::new("javac");
     javac.args(["--release", "11", "-cp", class_path, "-d"]).arg(folder);
     for file in fs::read_dir(source("probe"))? {
