@@ -73,7 +73,7 @@ struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     /// All of them, if none is named.
-    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(Scenario::names))
+    #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|it| it.name))
         .map(|name| scenario::named(&name)))]
     scenarios: Vec<Scenario>,
     /// Both, if it is not given.

@@ -39,7 +39,6 @@ mod turns;
 mod under_load;
 
 use anyhow::Result;
-use clap::builder::PossibleValue;
 
 use crate::cluster::Cluster;
 use crate::{deployments, key_races, key_storm, misconfigurations, storm};
@@ -263,14 +262,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "keys-split", run: keys::split_brain },
 ];
 
-impl Scenario {
-    /// The name on the command line, with an alias that the help leaves out.
-    pub(crate) fn names(&self) -> PossibleValue {
-        let name = PossibleValue::new(self.name);
-        if self.name == "misconfigurations" { name.alias("slips") } else { name }
-    }
-}
-
 pub(crate) fn named(name: &str) -> Scenario {
-    *SCENARIOS.iter().find(|it| it.names().matches(name, false)).expect("the name is in the table")
+    *SCENARIOS.iter().find(|it| it.name == name).expect("the name is in the table")
 }
