@@ -55,7 +55,7 @@ pub const TICK_GAP_MS_MAX: u64 = SUSPECT_MS;
 /// For this many milliseconds after such a pause, a process may not know whom it reaches.
 const JUST_RESUMED_MS: u64 = 5_000;
 
-/// The side in the tokens that must prove nothing. Every side outranks it, also in release 0.3.6.
+/// The side in the tokens that must prove nothing. Every side outranks it.
 const EMPTY_SIDE: Side = Side {
     standing: SideStanding::Behind,
     nodes: 0,
