@@ -1,7 +1,6 @@
 //! The store itself, independent of any session library.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -99,7 +98,8 @@ const ACK_LEVEL: Ack = Ack::All;
 ///
 /// Each entry is stored on its own, as JSON, so parallel requests that write different entries keep
 /// each other's writes. Do not use names that start with `replica.` in your application.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ReplicaStore {{ replica: {replica:?}, .. }}")] // Session keys must not appear in logs.
 pub struct ReplicaStore {
     pub(crate) replica: Replica,
     user_entry: Option<&'static str>,
@@ -583,13 +583,6 @@ fn note_if_deleted_elsewhere(session: &Session, id: &SessionId) {
 /// True if the session has ended or expired.
 pub(crate) fn is_gone(error: &Error) -> bool {
     matches!(error, Error::Commit(CommitError::Gone(_)))
-}
-
-impl fmt::Debug for ReplicaStore {
-    // Session keys must not appear in logs.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplicaStore").field("replica", &self.replica).finish_non_exhaustive()
-    }
 }
 
 /// `None` if the session has ended or expired.

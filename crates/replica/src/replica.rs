@@ -82,7 +82,8 @@ use crate::session::system_time;
 /// `serve` stops the node cleanly. With another server, use [`drain_on`](Self::drain_on) and
 /// [`stop`](Self::stop). If the last clone and the last [`Session`](crate::Session) are dropped
 /// without that, the node stops at once, and hands nothing over.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Replica {{ name: {}, .. }}", shared.name)]
 pub struct Replica {
     pub(crate) shared: Arc<Shared>,
     /// The sessions of the application that this handle is for.
@@ -372,12 +373,6 @@ impl Replica {
                 tracing::warn!("still stopping: others lack {sessions} sessions and {slots} slots");
             }
         }
-    }
-}
-
-impl std::fmt::Debug for Replica {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Replica").field("name", &self.shared.name).finish_non_exhaustive()
     }
 }
 

@@ -21,7 +21,6 @@
 //! the latter.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use session::{Incarnation, SKEW_MS_MAX, Slot, Time, VersionVector};
 
@@ -32,24 +31,32 @@ use crate::membership::{MemberName, View};
 use crate::persistence::Unrestored;
 
 /// Why a node cannot answer a request now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum UnavailableReason {
     /// A member is suspected, and not yet presumed dead (rule V13).
+    #[display("a member that may hold sessions does not answer")]
     SilentMember,
     /// A removed process may return with its data (rule V13).
+    #[display("a removed member may return with its sessions")]
     AbsentMember,
     /// Another cluster is in sight or has just written the session, or this one was founded
     /// although not all seeds answered (rule V16).
+    #[display("nodes outside of this cluster may hold sessions")]
     OtherCluster,
     /// Members of this process's previous cluster have not followed it yet (rule V15).
+    #[display("the members of a merging cluster are still joining")]
     MergingMembers,
     /// Sessions may yet return from a log (rule J7).
+    #[display("sessions are not back from the session logs yet")]
     Logs,
     /// The members that were asked are not suspected, but the deadline has passed.
+    #[display("a node that may hold sessions did not answer in time")]
     NoAnswer,
     /// This process has not compared its clock with those of the members yet (rule H3).
+    #[display("comparing the clock with the other members")]
     UncheckedClock,
     /// The clock of this process disagrees with those of the members (rule H3).
+    #[display("{}", describe_clock(*cluster_ahead_ms, *members))]
     WrongClock {
         /// How far cluster time is ahead, in milliseconds; negative if this clock is ahead.
         cluster_ahead_ms: i64,
@@ -57,21 +64,31 @@ pub enum UnavailableReason {
         members: usize,
     },
     /// This process owns sessions that it does not have yet (rules S1, V7).
+    #[display("{}", describe_catch_up(*members))]
     CatchingUp {
         /// The members that it must still compare with.
         members: usize,
     },
     /// Too many requests wait already.
+    #[display("too many requests wait for other nodes")]
     Overloaded,
     /// The answer would confirm an end that the log cannot store (rule J2).
+    #[display("the session log cannot be written")]
     FailingDisk,
     /// This process is not a member: it starts, was removed, or moves to another cluster.
+    #[display("joining the cluster")]
     Joining,
     /// This process is the only member, and another is about to join (rule G10).
+    #[display("waiting for a second member")]
     FirstMember,
     /// This process was paused, and does not know yet which members answer.
+    #[display("resumed after a pause; waiting for the other members")]
     Paused,
     /// This process refuses writes, because it reaches too few members.
+    #[display(
+        "this node reaches {reached} of {members} members, itself included, and refuses writes \
+         without a majority"
+    )]
     NoMajority {
         /// The members that it reaches, itself included.
         reached: usize,
@@ -79,6 +96,10 @@ pub enum UnavailableReason {
         members: usize,
     },
     /// This process has withdrawn, because most nodes are silent (rule G14).
+    #[display(
+        "this node has withdrawn, because {silent} nodes are silent and it reaches only {reached}, \
+         itself included"
+    )]
     Outnumbered {
         /// The members that it reaches, itself included.
         reached: usize,
@@ -86,70 +107,38 @@ pub enum UnavailableReason {
         silent: usize,
     },
     /// This process refuses writes, because a higher side of a split serves (rule G13).
+    #[display("this node has withdrawn, because nodes that it cannot reach serve its visitors")]
     Withdrawn,
     /// This process is about to stop.
+    #[display("draining")]
     Draining,
     /// No owner has accepted a commit before its deadline (rule N2).
+    #[display("no owner of the session accepted the write in time")]
     NoCoordinator,
     /// A commit needs an acknowledgement, and its session has no other owner (rule C2).
+    #[display("replication.ack_required needs a second node for the session")]
     NoSecondOwner,
     /// The timestamps of a commit disagree with cluster time (rules A5, H4).
+    #[display("this machine's clock is or was wrong")]
     SkewedTimestamps,
     /// A logout names a session that no node knows, and there were too many of those (rule D13).
+    #[display("too many logouts name unknown sessions")]
     UnprovenLogouts,
 }
 
-impl fmt::Display for UnavailableReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
-            Self::SilentMember => f.write_str("a member that may hold sessions does not answer"),
-            Self::AbsentMember => f.write_str("a removed member may return with its sessions"),
-            Self::OtherCluster => f.write_str("nodes outside of this cluster may hold sessions"),
-            Self::MergingMembers => {
-                f.write_str("the members of a merging cluster are still joining")
-            }
-            Self::Logs => f.write_str("sessions are not back from the session logs yet"),
-            Self::NoAnswer => f.write_str("a node that may hold sessions did not answer in time"),
-            Self::UncheckedClock => f.write_str("comparing the clock with the other members"),
-            Self::WrongClock { cluster_ahead_ms, members } => {
-                let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
-                let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
-                let how = if cluster_ahead_ms < 0 { "ahead of" } else { "behind" };
-                let whose =
-                    if members == 2 { "the other member's" } else { "most members' clocks" };
-                write!(f, "this machine's clock is {seconds}.{tenths} s {how} {whose}")
-            }
-            Self::CatchingUp { members: 0 } => f.write_str("catching up"),
-            Self::CatchingUp { members: 1 } => f.write_str("catching up with 1 member"),
-            Self::CatchingUp { members } => write!(f, "catching up with {members} members"),
-            Self::Overloaded => f.write_str("too many requests wait for other nodes"),
-            Self::FailingDisk => f.write_str("the session log cannot be written"),
-            Self::Joining => f.write_str("joining the cluster"),
-            Self::FirstMember => f.write_str("waiting for a second member"),
-            Self::Paused => f.write_str("resumed after a pause; waiting for the other members"),
-            Self::NoMajority { reached, members } => write!(
-                f,
-                "this node reaches {reached} of {members} members, itself included, and refuses \
-                 writes without a majority"
-            ),
-            Self::Outnumbered { reached, silent } => write!(
-                f,
-                "this node has withdrawn, because {silent} nodes are silent and it reaches only \
-                 {reached}, itself included"
-            ),
-            Self::Withdrawn => f.write_str(
-                "this node has withdrawn, because nodes that it cannot reach serve its visitors",
-            ),
-            Self::Draining => f.write_str("draining"),
-            Self::NoCoordinator => {
-                f.write_str("no owner of the session accepted the write in time")
-            }
-            Self::NoSecondOwner => {
-                f.write_str("replication.ack_required needs a second node for the session")
-            }
-            Self::SkewedTimestamps => f.write_str("this machine's clock is or was wrong"),
-            Self::UnprovenLogouts => f.write_str("too many logouts name unknown sessions"),
-        }
+fn describe_clock(cluster_ahead_ms: i64, members: usize) -> String {
+    let seconds = cluster_ahead_ms.unsigned_abs() / 1_000;
+    let tenths = cluster_ahead_ms.unsigned_abs() % 1_000 / 100;
+    let how = if cluster_ahead_ms < 0 { "ahead of" } else { "behind" };
+    let whose = if members == 2 { "the other member's" } else { "most members' clocks" };
+    format!("this machine's clock is {seconds}.{tenths} s {how} {whose}")
+}
+
+fn describe_catch_up(members: usize) -> String {
+    match members {
+        0 => "catching up".to_owned(),
+        1 => "catching up with 1 member".to_owned(),
+        _ => format!("catching up with {members} members"),
     }
 }
 

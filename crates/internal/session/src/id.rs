@@ -20,7 +20,8 @@ pub type IdPrefix = [u8; SessionId::PREFIX_BYTES];
 /// Only the browser and the node that serves its request know it. It is never stored or logged.
 /// `Debug` prints four hex digits of the *key*: enough to follow a session through a
 /// log, useless to a thief.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("SessionId({:?})", self.key())]
 pub struct SessionId([u8; Self::BYTES]);
 
 impl SessionId {
@@ -86,12 +87,6 @@ impl SessionId {
     }
 }
 
-impl fmt::Debug for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SessionId({:?})", self.key())
-    }
-}
-
 impl FromStr for SessionId {
     type Err = ParseIdError;
 
@@ -117,7 +112,8 @@ impl UserName {
 }
 
 /// The hash of a session id, or of a user's name. Nodes store and send this key and never the id.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Debug)]
+#[debug("{:02x}{:02x}…", _0[4], _0[5])] // Without the prefix, which identifies the user.
 pub struct SessionKey(pub [u8; Self::BYTES]);
 
 /// The order of the bytes, compared as one number: every lookup of a session compares many keys.
@@ -185,13 +181,6 @@ impl SessionKey {
     }
 }
 
-impl fmt::Debug for SessionKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Skip the prefix, which identifies the user.
-        write!(f, "{:02x}{:02x}…", self.0[4], self.0[5])
-    }
-}
-
 /// One of 4096 partitions of the key space, by the first 12 bits of a key. Placement, digests and
 /// handoff work by slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -252,7 +241,10 @@ impl fmt::Debug for Slot {
 /// A process that dropped a copy and gets it back writes under the next
 /// [`edition`](Self::edition) of its number, as another writer. Otherwise its next timestamp would
 /// cover the writes that it dropped.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, derive_more::Debug,
+)]
+#[debug("i{_0}")]
 pub struct Incarnation(pub u64);
 
 impl Incarnation {
@@ -282,12 +274,6 @@ impl Incarnation {
     #[must_use]
     pub const fn of_start(start: Time, index: u16) -> Self {
         Self(start.0.saturating_mul(Self::MEMBERS_MAX).saturating_add(index as u64))
-    }
-}
-
-impl fmt::Debug for Incarnation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "i{}", self.0)
     }
 }
 

@@ -1,7 +1,5 @@
 //! The version token: a signed cookie with the version that a browser has seen (rule K1).
 
-use std::fmt;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
@@ -30,7 +28,8 @@ pub struct VersionToken {
 
 /// The keys for version tokens. The first signs and all verify, so keys can be rotated without
 /// logging users out.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenKeys({} keys)", macs.len())]
 pub struct TokenKeys {
     /// One HMAC per key, already fed with the cluster's identity.
     macs: Vec<Hmac<Sha256>>,
@@ -142,12 +141,6 @@ fn mac(keyed: &Hmac<Sha256>, key: SessionKey, body: &[u8]) -> Hmac<Sha256> {
     mac.update(&key.0);
     mac.update(body);
     mac
-}
-
-impl fmt::Debug for TokenKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TokenKeys({} keys)", self.macs.len())
-    }
 }
 
 fn parse(body: &[u8]) -> Result<(VersionToken, Option<Side>), TokenError> {

@@ -9,7 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The encoded value of a register or one element of a set.
 ///
 /// A clone shares the bytes. `Debug` prints the length only.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug, derive_more::From)]
+#[debug("{} B", _0.len())]
+#[from(&[u8], Vec<u8>)]
 pub struct EncodedValue(Arc<[u8]>);
 
 impl EncodedValue {
@@ -20,27 +22,9 @@ impl EncodedValue {
     }
 }
 
-impl From<&[u8]> for EncodedValue {
-    fn from(bytes: &[u8]) -> Self {
-        Self(bytes.into())
-    }
-}
-
-impl From<Vec<u8>> for EncodedValue {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self(bytes.into())
-    }
-}
-
 impl From<&str> for EncodedValue {
     fn from(text: &str) -> Self {
         Self(text.as_bytes().into())
-    }
-}
-
-impl fmt::Debug for EncodedValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} B", self.0.len())
     }
 }
 

@@ -1,7 +1,6 @@
 //! Names of nodes and clusters. They are DNS labels, because certificates contain them in a DNS
 //! name.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -40,6 +39,8 @@ macro_rules! label {
     ($(#[$doc:meta])* $name:ident, $what:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(derive_more::Debug, derive_more::Display)]
+        #[debug("{self}")]
         pub struct $name(Arc<str>);
 
         impl $name {
@@ -54,18 +55,6 @@ macro_rules! label {
 
             fn from_str(text: &str) -> Result<Self, NameError> {
                 check($what, text).map(Self)
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&self.0)
             }
         }
     };

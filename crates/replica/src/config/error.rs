@@ -93,21 +93,13 @@ impl fmt::Display for Problem {
 }
 
 /// Where a value was set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
 pub(super) enum ValueSource {
     /// In a file, with its path as given.
     File(String),
     /// In an environment variable.
+    #[display("environment variable {_0}")]
     Variable(String),
-}
-
-impl fmt::Display for ValueSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(label) => f.write_str(label),
-            Self::Variable(name) => write!(f, "environment variable {name}"),
-        }
-    }
 }
 
 /// What is wrong with a setting or a file, for a program that reacts to one kind of mistake.

@@ -48,7 +48,6 @@ mod warnings;
 #[cfg(feature = "local")]
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fmt;
 #[cfg(feature = "local")]
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -61,9 +60,7 @@ pub use error::{ConfigError, Fault, Problem};
 pub use ::protocol::Copies;
 pub use ::session::{SessionLimits, TokenKeys};
 #[doc(hidden)]
-pub use credentials::operator_from_env;
-#[doc(hidden)]
-pub use credentials::{app_for_operator, node_for_operator, operator_from};
+pub use credentials::{app_for_operator, node_for_operator, operator_from, operator_from_env};
 #[doc(hidden)]
 pub use effective::EffectiveSetting;
 pub use memory::Memory;
@@ -127,7 +124,7 @@ const KEPT_REVOCATIONS: &str = "revoked.pem";
 ///
 /// Reading checks every key and value, and there are no setters. `Debug` hides the secrets, and the
 /// values in `[app]`.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Config {
     node: NodeSection,
     cluster: ClusterSection,
@@ -443,27 +440,6 @@ impl Config {
     #[must_use]
     pub fn limits(&self) -> &LimitsSection {
         &self.limits
-    }
-}
-
-impl fmt::Debug for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let app = self.layers.find(keys::APP).and_then(source::table_of);
-        let app_keys = app.map(|table| source::sorted(table).into_iter().map(|(key, _)| key));
-        let app_keys: Vec<&String> = app_keys.into_iter().flatten().collect();
-        f.debug_struct("Config")
-            .field("node", &self.node)
-            .field("cluster", &self.cluster)
-            .field("replication", &self.replication)
-            .field("session", &self.session)
-            .field("secrets", &self.secrets)
-            .field("tls", &self.tls)
-            .field("revoked", &self.revoked)
-            .field("limits", &self.limits)
-            .field("persistence", &self.persistence)
-            .field("resp", &self.resp)
-            .field("app", &app_keys)
-            .finish()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Reads `[resp]`, the Redis port of `replica-node`. The library itself opens no such port.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -92,21 +91,13 @@ pub enum MaxmemoryPolicy {
 
 /// Where the Redis port listens. Only this machine can reach it.
 #[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum RespAddress {
     /// A loopback address.
     Tcp(SocketAddr),
     /// The path of a Unix socket.
+    #[display("{UNIX}{}", _0.display())]
     Unix(PathBuf),
-}
-
-impl fmt::Display for RespAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(address) => address.fmt(f),
-            Self::Unix(path) => write!(f, "{UNIX}{}", path.display()),
-        }
-    }
 }
 
 pub(super) fn read(checker: &mut Checker<'_>) -> RespSection {

@@ -1,7 +1,5 @@
 //! Reads `resp.move_from` and `resp.move_to`: the Redis that keys move from or back to.
 
-use std::fmt;
-
 use super::check::Checker;
 use super::error::Fault;
 
@@ -10,8 +8,9 @@ pub(super) const MOVE_TO: &str = "resp.move_to";
 
 /// The Redis that keys move from or back to. `Debug` hides the URL, which may have a password.
 #[doc(hidden)]
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[non_exhaustive]
+#[debug("RespRedis {{ setting: {setting:?}, .. }}")]
 pub struct RespRedis {
     /// The key that names it.
     pub setting: &'static str,
@@ -19,12 +18,6 @@ pub struct RespRedis {
     pub url: String,
     /// True if it has the keys until the first move; false if the cluster has them.
     pub has_keys_at_first: bool,
-}
-
-impl fmt::Debug for RespRedis {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RespRedis").field("setting", &self.setting).finish_non_exhaustive()
-    }
 }
 
 pub(super) fn read(checker: &mut Checker<'_>) -> Option<RespRedis> {

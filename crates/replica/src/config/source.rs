@@ -1,8 +1,8 @@
 //! Merges files and environment variables into one tree that remembers the origin of every value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -154,6 +154,15 @@ pub(super) struct Layers {
     files: Vec<(String, PathBuf)>,
     /// Names of the variables that begin like ours, but set no key. Sorted.
     similar_variables: Vec<String>,
+}
+
+/// Shows only the keys of `[app]`, because values may be secret.
+impl fmt::Debug for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let app = self.find(APP).and_then(table_of);
+        let keys: BTreeSet<_> = app.into_iter().flat_map(Map::keys).collect();
+        f.debug_struct("Layers").field("app", &keys).finish_non_exhaustive()
+    }
 }
 
 impl Layers {

@@ -4,7 +4,6 @@
 //! The keys are secrets of the whole cluster. No message shows any part of them, and a file that
 //! other users can read is refused.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -44,6 +43,8 @@ pub(super) fn random_key() -> [u8; KEY_BYTES] {
 }
 
 /// A token key file that can be reloaded.
+#[derive(derive_more::Debug)]
+#[debug("TokenKeyFile {{ path: {path:?}, .. }}")]
 pub struct TokenKeyFile {
     path: PathBuf,
     cluster: ClusterName,
@@ -84,12 +85,6 @@ impl TokenKeyFile {
         let keys = parse(&text, &self.cluster).map_err(file_error)?;
         self.text = text;
         Ok(Some(keys))
-    }
-}
-
-impl fmt::Debug for TokenKeyFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TokenKeyFile").field("path", &self.path).finish_non_exhaustive()
     }
 }
 

@@ -150,7 +150,8 @@ pub fn local_address(text: &str) -> Option<SocketAddr> {
 }
 
 /// Address of a node: a host and a UDP port. The host is resolved on each connection attempt.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{self}")]
 pub struct Address {
     host: String,
     port: u16,
@@ -239,12 +240,6 @@ impl fmt::Display for Address {
         } else {
             write!(f, "{}:{}", self.host, self.port)
         }
-    }
-}
-
-impl fmt::Debug for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
     }
 }
 

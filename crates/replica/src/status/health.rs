@@ -1,6 +1,5 @@
 //! Whether this node can serve every session, for balancers and operators.
 
-use std::fmt;
 use std::sync::atomic::Ordering;
 
 use protocol::UnavailableReason;
@@ -10,28 +9,33 @@ use crate::replica::Replica;
 use crate::status::risks::{Risk, RiskKind, find_risks};
 
 /// Health of a node.
-#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr, derive_more::Display)]
 #[strum(serialize_all = "snake_case")]
 #[non_exhaustive]
 pub enum Health {
     /// The node cannot serve every session yet.
+    #[display("starting: {reason}")]
     Starting {
         /// Why not.
         reason: String,
     },
     /// Send requests to other nodes until an operator, or the network, has solved the problem.
+    #[display("unhealthy: {reason}")]
     Unhealthy {
         /// The problem and its remedy.
         reason: String,
     },
     /// The node serves every session.
+    #[display("ok")]
     Ready,
     /// The node serves, but an operator must act soon, or some sessions are unavailable.
+    #[display("ok, but {reason}")]
     Degraded {
         /// The problem and its remedy.
         reason: String,
     },
     /// The node still serves, but will stop soon. Send no new requests.
+    #[display("draining")]
     Draining,
 }
 
@@ -82,18 +86,6 @@ impl Health {
             | UnavailableReason::SkewedTimestamps
             | UnavailableReason::UnprovenLogouts
             | UnavailableReason::FailingDisk => Self::Starting { reason: cause.to_string() },
-        }
-    }
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Starting { reason } => write!(f, "starting: {reason}"),
-            Self::Unhealthy { reason } => write!(f, "unhealthy: {reason}"),
-            Self::Ready => f.write_str("ok"),
-            Self::Degraded { reason } => write!(f, "ok, but {reason}"),
-            Self::Draining => f.write_str("draining"),
         }
     }
 }

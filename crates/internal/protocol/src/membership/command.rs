@@ -1,7 +1,6 @@
 //! The commands of the membership log, and why one may be refused.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
@@ -10,7 +9,8 @@ use smol_str::SmolStr;
 use crate::membership::{Copies, MemberName, Zone};
 
 /// A command in the membership log. Its log index is unique and identifies its effects.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, derive_more::Display)]
+#[display("{self:?}")] // Raft prints commands in its log.
 pub enum MembershipCommand {
     /// Founds a cluster, still without members.
     Begin {
@@ -82,13 +82,6 @@ pub enum MembershipCommand {
         /// Its incarnation as a member.
         incarnation: Incarnation,
     },
-}
-
-// Raft prints commands in its log.
-impl fmt::Display for MembershipCommand {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 /// Why a command changed nothing. Like changes, errors are the same on every node.

@@ -7,6 +7,8 @@ use rustls::quic::{Algorithm, PacketKey};
 use crate::tls::credentials::provider;
 
 /// AES-256-GCM with one key.
+#[derive(derive_more::Debug)]
+#[debug("Cipher {{ .. }}")]
 pub struct Cipher {
     algorithm: &'static dyn Algorithm,
     key: [u8; 32],
@@ -52,12 +54,6 @@ impl Cipher {
     /// The nonce of a QUIC packet is the IV XOR its number, so packet 0 is plain GCM.
     fn with(&self, nonce: [u8; Self::NONCE_BYTES]) -> Box<dyn PacketKey> {
         self.algorithm.packet_key(self.key.into(), Iv::from(nonce))
-    }
-}
-
-impl std::fmt::Debug for Cipher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Cipher").finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Certificates from a shared secret. Every process derives the same authority from the secret, and
 //! issues its own certificate with it.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -19,7 +18,8 @@ use crate::tls::secret::Secret;
 const ALWAYS: Duration = Duration::from_secs(1);
 
 /// The secret that all nodes of a cluster share. `Debug` hides it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClusterSecret {{ .. }}")]
 pub struct ClusterSecret([u8; Self::BYTES]);
 
 impl ClusterSecret {
@@ -38,12 +38,6 @@ impl ClusterSecret {
             .expand(purpose.as_bytes(), &mut key)
             .expect("HKDF can produce 32 bytes");
         key
-    }
-}
-
-impl fmt::Debug for ClusterSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterSecret").finish_non_exhaustive()
     }
 }
 

@@ -27,6 +27,8 @@ use crate::tls::secret::Secret;
 use crate::tls::subject::Subject;
 
 /// Proves the identity of a node or operator, and verifies others.
+#[derive(derive_more::Debug)]
+#[debug("Credentials {{ name: {name}, cluster: {cluster}, .. }}")]
 pub(crate) struct Credentials {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterName,
@@ -43,12 +45,6 @@ pub(crate) struct Credentials {
     pub(crate) lifetime: Option<Lifetime>,
     /// Of the root that it leads to. TLS ignores it.
     pub(crate) root_lifetime: Option<Lifetime>,
-}
-
-impl std::fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credentials").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 /// Digests of the three files, to detect changes.

@@ -1,7 +1,6 @@
 //! The identity of a node or operator: its certificate and key, and the trusted authorities.
 //! [`credentials`](crate::tls::credentials) reads and checks the files.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -267,7 +266,8 @@ impl IdentityError {
 /// Certificate, key and trusted authorities of a node. They match each other.
 ///
 /// `Debug` prints only the names.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Identity {{ name: {}, cluster: {}, .. }}", credentials.name, credentials.cluster)]
 pub struct Identity {
     pub(crate) credentials: Arc<Credentials>,
     paths: TlsPaths,
@@ -363,19 +363,11 @@ impl Identity {
     }
 }
 
-impl fmt::Debug for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity")
-            .field("name", &self.credentials.name)
-            .field("cluster", &self.credentials.cluster)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Certificate, key and trusted authorities of an operator. They match each other.
 ///
 /// `Debug` prints only the names.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("OperatorIdentity {{ name: {}, cluster: {}, .. }}", credentials.name, credentials.cluster)]
 pub struct OperatorIdentity {
     pub(crate) credentials: Arc<Credentials>,
 }
@@ -400,14 +392,5 @@ impl OperatorIdentity {
     /// The cluster of the operator.
     pub fn cluster(&self) -> &ClusterName {
         &self.credentials.cluster
-    }
-}
-
-impl fmt::Debug for OperatorIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OperatorIdentity")
-            .field("name", &self.credentials.name)
-            .field("cluster", &self.credentials.cluster)
-            .finish_non_exhaustive()
     }
 }

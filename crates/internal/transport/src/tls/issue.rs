@@ -3,7 +3,6 @@
 //! The certificate of an authority contains the name `CLUSTER.replica.internal`. So its two files
 //! are sufficient to issue all other certificates.
 
-use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -103,6 +102,8 @@ impl Validity {
 }
 
 /// A certificate and its private key, both PEM. `Debug` hides the key.
+#[derive(derive_more::Debug)]
+#[debug("CertAndKey {{ .. }}")]
 pub struct CertAndKey {
     /// The certificate.
     pub cert_pem: String,
@@ -110,26 +111,16 @@ pub struct CertAndKey {
     pub key_pem: String,
 }
 
-impl fmt::Debug for CertAndKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CertAndKey").finish_non_exhaustive()
-    }
-}
-
 /// The authority of one cluster. Its certificates define which nodes and operators belong to the
 /// cluster.
+#[derive(derive_more::Debug)]
+#[debug("Ca {{ cluster: {cluster}, .. }}")]
 pub struct Ca {
     cluster: ClusterName,
     issuer: Issuer<'static, KeyPair>,
     /// Its own certificate. The file may also have those of other authorities.
     certificate: CertificateDer<'static>,
     files: CertAndKey,
-}
-
-impl fmt::Debug for Ca {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ca").field("cluster", &self.cluster).finish_non_exhaustive()
-    }
 }
 
 impl Ca {
