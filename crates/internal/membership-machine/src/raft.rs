@@ -91,8 +91,6 @@ pub struct RaftStatus {
     pub term: u64,
     /// Index of the last applied entry.
     pub applied: Option<u64>,
-    /// For a leader: milliseconds since a quorum last answered.
-    pub quorum_ack_ms: Option<u64>,
     /// True while the voters are in a joint configuration.
     pub is_joint: bool,
     /// The voters.
@@ -148,11 +146,11 @@ pub enum ProposeError {
     Denied(AccessDenied),
 }
 
-/// True if a voter leads and others have confirmed it. A leader that has given its vote away only
-/// finishes that change: if it added itself as a learner, it would never step down.
+/// True if a voter leads. A leader that has given its vote away only finishes that change: if it
+/// added itself as a learner, it would never step down.
 fn is_leading(raft: &RaftStatus) -> bool {
     let votes = raft.leader.is_some_and(|leader| raft.voters.contains_key(&leader));
-    raft.is_leader && votes && (raft.voters.len() == 1 || raft.quorum_ack_ms.is_some())
+    raft.is_leader && votes
 }
 
 #[cfg(test)]
@@ -160,25 +158,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_leads_when_a_majority_has_answered() {
-        let raft_node = RaftNode { name: "n".into(), zone: "".into() };
-        let voters = |count| (0..count).map(|id| (RaftId(id), raft_node.clone())).collect();
-        let status = |is_leader, count, quorum_ack_ms| RaftStatus {
-            leader: Some(RaftId(0)),
+    fn a_leader_leads_only_while_it_votes() {
+        let status = |is_leader, leader| RaftStatus {
+            leader: Some(RaftId(leader)),
             is_leader,
             term: 1,
             applied: None,
-            quorum_ack_ms,
             is_joint: false,
-            voters: voters(count),
+            voters: [(RaftId(0), RaftNode::default())].into(),
             learners: BTreeMap::new(),
             caught_up: [].into(),
             lagging: [].into(),
         };
-        assert!(!is_leading(&status(true, 3, None)));
-        assert!(is_leading(&status(true, 3, Some(0))));
-        assert!(is_leading(&status(true, 1, None)));
-        assert!(!is_leading(&status(false, 1, None)));
-        assert!(!is_leading(&RaftStatus { leader: Some(RaftId(9)), ..status(true, 3, Some(0)) }));
+        assert!(is_leading(&status(true, 0)));
+        assert!(!is_leading(&status(false, 0)));
+        assert!(!is_leading(&status(true, 9)));
     }
 }

@@ -9,7 +9,6 @@
 //! proposal_client  proposals from nodes that do not vote
 //! voter            proposals, views and status of a voter
 //!   supervisor     starts, watches and stops Raft
-//!   watchdog       checks that openraft leaves to its user (pure)
 //!   requests       handles requests from other nodes
 //!   access         which node may propose which change (pure)
 //!   machine        state machine for openraft

@@ -5,14 +5,14 @@ use session::Slot;
 /// Settings of a voter, the same for all voters of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftSettings {
-    /// Interval of a voter's checks and retries, in milliseconds. The leader sends a heartbeat every
+    /// Interval of a voter's retries, in milliseconds. The leader sends a heartbeat every
     /// one and a half intervals, which is also openraft's timeout for each append request. With a
     /// slower network, no entry can be committed.
     pub heartbeat_ms: u64,
     /// Minimum election timeout, in milliseconds.
     pub election_ms_min: u64,
-    /// Maximum election timeout, in milliseconds. A leader without a quorum for twice as long stops
-    /// acting as a leader.
+    /// Maximum election timeout, in milliseconds. A leader without a quorum for so long takes no
+    /// proposals and falls silent. After twice as long, it no longer says that it leads.
     pub election_ms_max: u64,
     /// Timeout for sending a snapshot, in milliseconds.
     pub snapshot_ms: u64,

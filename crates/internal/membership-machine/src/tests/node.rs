@@ -269,7 +269,6 @@ pub(super) fn voter(group: RaftGroup, leads: bool) -> LocalVoter {
         is_leader: leads,
         term: 1,
         applied: None,
-        quorum_ack_ms: None,
         is_joint: false,
         voters: [(group.founder, RaftNode::default())].into(),
         learners: BTreeMap::new(),

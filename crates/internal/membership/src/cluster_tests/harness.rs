@@ -51,6 +51,11 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     assert!(reached.await.is_ok(), "timed out after {WAIT_TIMEOUT:?}: {what}");
 }
 
+/// True while the voter starts no elections.
+pub(crate) fn is_replaced(voter: &Voter) -> bool {
+    !voter.shared.raft.runtime_config().is_elect_enabled()
+}
+
 /// All nodes of one test.
 pub(crate) struct TestCluster {
     network: Arc<Mutex<Network>>,

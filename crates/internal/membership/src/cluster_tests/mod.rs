@@ -10,7 +10,7 @@ mod single_voter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use harness::{SETTINGS, TIME_LIMIT, TestCluster, is_replaced, until};
 use membership_machine::ProposeError;
 use protocol::{CommandError, View};
 use session::Incarnation;
@@ -158,7 +158,6 @@ async fn a_voter_that_knows_it_was_replaced_starts_no_elections() {
     harness.start(&other).await;
     let cluster_snapshot = harness.voter(&leader).cluster_snapshot().unwrap();
     harness.voter(&informed).observe(&cluster_snapshot);
-    let is_replaced = |voter: &crate::Voter| voter.shared.decision.lock().suspend_elections;
     until("it knows that it was replaced", || is_replaced(&harness.voter(&informed))).await;
     let term =
         |harness: &TestCluster, name: &str| harness.voter(name).status().raft.map_or(0, |r| r.term);

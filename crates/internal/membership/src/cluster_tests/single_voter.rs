@@ -11,7 +11,7 @@ use openraft::raft::AppendEntriesRequest;
 use protocol::wire::WIRE_VERSION;
 use protocol::{MembershipCommand, MembershipState};
 
-use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, until};
+use super::harness::{SETTINGS, TIME_LIMIT, TestCluster, is_replaced, until};
 use crate::fixtures::join_command;
 use crate::raft_types::{Entry, LeaderId, LogId, SnapshotMeta, Vote};
 use crate::wire::{self, RaftRequest, RaftResponse, RequestHeader, RequestRejection};
@@ -103,7 +103,7 @@ async fn a_snapshot_from_a_later_term_than_its_sender_does_not_reach_raft() {
 
 /// The leader that committed the removal no longer sends anything to this voter.
 #[tokio::test]
-async fn a_voter_that_holds_its_removal_uncommitted_ends_its_elections_when_told() {
+async fn a_voter_that_holds_its_removal_uncommitted_ends_its_elections_until_it_votes_again() {
     let voter = single_voter().await;
     let header =
         RequestHeader { group: voter.group(), from: RaftId(9), to: voter.status().raft_id };
@@ -115,18 +115,28 @@ async fn a_voter_that_holds_its_removal_uncommitted_ends_its_elections_when_told
     voter.observe(&announced);
 
     let vote = Vote::new_committed(9, RaftId(9));
+    let both = announced.voters.clone();
     let mut entries = Vec::new();
-    for (offset, voters) in [(1, announced.voters.clone()), (2, n9.clone())] {
+    for (offset, voters) in [(1, both.clone()), (2, n9.clone())] {
         let log_id = LogId { leader_id: *vote.leader_id(), index: last.index + offset };
         entries.push(Entry { log_id, payload: EntryPayload::Membership(voters.into()) });
     }
     let leader_commit = Some(entries[0].log_id);
+    let removal = entries[1].log_id;
     let append = AppendEntriesRequest { vote, prev_log_id: Some(last), entries, leader_commit };
     assert_eq!(rejection_of(&voter, header, RaftRequest::Append(append)).await, None);
     until("it starts elections", || voter.status().raft.unwrap().term > 10).await;
 
     voter.observe(&ClusterSnapshot { voters: n9, voters_index: last.index + 2, ..announced });
-    until("it knows that it was replaced", || voter.shared.decision.lock().suspend_elections).await;
+    until("it knows that it was replaced", || is_replaced(&voter)).await;
+
+    // No snapshot tells it of the next change, and its leader may crash before that is committed.
+    let vote = Vote::new_committed(1_000, RaftId(9));
+    let log_id = LogId { leader_id: *vote.leader_id(), index: removal.index + 1 };
+    let entries = vec![Entry { log_id, payload: EntryPayload::Membership(both.into()) }];
+    let append = AppendEntriesRequest { vote, prev_log_id: Some(removal), entries, leader_commit };
+    assert_eq!(rejection_of(&voter, header, RaftRequest::Append(append)).await, None);
+    until("it starts elections again", || voter.status().raft.unwrap().term > 1_000).await;
 }
 
 #[tokio::test]

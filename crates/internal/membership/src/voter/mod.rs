@@ -8,7 +8,6 @@ pub(crate) mod requests;
 #[cfg(test)]
 mod suite_tests;
 pub(crate) mod supervisor;
-mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use membership_machine::{
 };
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, ServerState};
+use openraft::{ChangeMembers, Instant as _, ServerState};
 use parking_lot::Mutex;
 use protocol::{MembershipCommand, View};
 use smol_str::ToSmolStr;
@@ -35,7 +34,7 @@ use crate::raft_types::{CommandResult, LogId};
 use crate::settings::RaftSettings;
 use crate::store::RaftStore;
 use crate::voter::network::VoterClient;
-use crate::voter::supervisor::{Raft, VoterShared, VoterStartError, quorum_ack_ms};
+use crate::voter::supervisor::{Raft, VoterShared, VoterStartError};
 use crate::wire::{ProposalResult, RaftRequest, RaftResponse};
 
 /// A learner counts as caught up if it lacks at most this many entries.
@@ -129,16 +128,9 @@ impl Voter {
     /// Current status.
     #[must_use]
     pub fn status(&self) -> VoterStatus {
-        let mut raft = self.shared.raft().map(|raft| raft_status(&raft));
-        // A leader without a quorum may have been replaced without knowing it.
-        if let Some(raft) =
-            raft.as_mut().filter(|raft| raft.is_leader && self.shared.has_lost_quorum())
-        {
-            (raft.is_leader, raft.leader) = (false, None);
-        }
         VoterStatus {
             raft_id: self.shared.raft_id,
-            raft,
+            raft: self.shared.raft().map(|raft| raft_status(&raft, &self.shared.settings)),
             problem: self.shared.fatal_error().map(|error| error.to_smolstr()),
         }
     }
@@ -165,7 +157,7 @@ impl Voter {
 
     async fn propose_once(&self, command: &MembershipCommand, deadline: Instant) -> ProposalResult {
         let Some(raft) = self.shared.raft() else { return ProposalResult::NotLeader };
-        let status = raft_status(&raft);
+        let status = raft_status(&raft, &self.shared.settings);
         let Some(leader) = status.leader else { return ProposalResult::NotLeader };
         if status.is_leader {
             return self.shared.propose_locally(command.clone(), deadline).await;
@@ -194,8 +186,8 @@ impl Voter {
     ) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let raft = self.shared.raft().ok_or("Raft is not running")?;
-            let status = raft_status(&raft);
-            if !status.is_leader || self.shared.has_lost_quorum() {
+            let status = raft_status(&raft, &self.shared.settings);
+            if !status.is_leader {
                 return Err("this voter is not the leader".to_owned());
             }
             let members = match change {
@@ -252,7 +244,7 @@ pub(crate) fn result_of(proposed: ProposalResult) -> Result<u64, ProposeError> {
     }
 }
 
-fn raft_status(raft: &Raft) -> RaftStatus {
+fn raft_status(raft: &Raft, settings: &RaftSettings) -> RaftStatus {
     let metrics = raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership();
     let raft_node = |id: RaftId| Some((id, membership.get_node(&id)?.clone()));
@@ -267,12 +259,16 @@ fn raft_status(raft: &Raft) -> RaftStatus {
             lagging.insert(*id);
         }
     }
+    // openraft calls a voter the leader until it hears of its successor, which may be never.
+    let quorum_ack_ms = metrics.last_quorum_acked.map(|acked| millis(acked.elapsed()));
+    let has_quorum = membership.voter_ids().count() == 1
+        || quorum_ack_ms.is_some_and(|ms| ms <= 2 * settings.election_ms_max);
+    let is_leader = metrics.state == ServerState::Leader && has_quorum;
     RaftStatus {
-        leader: metrics.current_leader,
-        is_leader: metrics.state == ServerState::Leader,
+        leader: metrics.current_leader.filter(|leader| is_leader || *leader != metrics.id),
+        is_leader,
         term: metrics.current_term,
         applied: metrics.last_applied.map(|log| log.index),
-        quorum_ack_ms: quorum_ack_ms(&metrics),
         is_joint: membership.get_joint_config().len() > 1,
         voters: membership.voter_ids().filter_map(raft_node).collect(),
         learners: membership.non_write_voter_ids().filter_map(raft_node).collect(),
@@ -288,10 +284,6 @@ impl VoterShared {
         command: MembershipCommand,
         deadline: Instant,
     ) -> ProposalResult {
-        let is_leader = self.raft.metrics().borrow_watched().state == ServerState::Leader;
-        if !is_leader || self.has_lost_quorum() {
-            return ProposalResult::NotLeader;
-        }
         let write = self.muting.during(self.raft.client_write(command));
         match tokio::time::timeout_at(deadline, write).await {
             Ok(Ok(response)) => ProposalResult::Applied(response.data),

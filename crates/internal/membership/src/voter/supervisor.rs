@@ -1,18 +1,17 @@
-//! Starts Raft, carries out the decisions of the watchdog, and stops Raft.
+//! Starts Raft, keeps a replaced voter from starting elections, and stops Raft.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use membership_machine::{ClusterSnapshot, RaftGroup, RaftId, RaftNode, millis};
+use membership_machine::{ClusterSnapshot, RaftGroup, RaftId, RaftNode};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{Fatal, RaftError};
-use openraft::{Config, ConfigError, Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::{Config, ConfigError, SnapshotPolicy};
 use parking_lot::Mutex;
 use protocol::{Copies, MemberName, View};
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::link::RaftTransport;
 use crate::muting::Muting;
@@ -22,7 +21,6 @@ use crate::store::RaftStore;
 use crate::voter::access::DenialLog;
 use crate::voter::machine::StateMachine;
 use crate::voter::network::VoterClients;
-use crate::voter::watchdog::{RaftObservation, Watchdog, WatchdogDecision};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -69,8 +67,6 @@ pub(crate) struct VoterShared {
     pub(crate) network: VoterClients,
     pub(crate) views: watch::Sender<Arc<View>>,
     pub(crate) settings: RaftSettings,
-    /// The latest decision of the watchdog.
-    pub(crate) decision: Mutex<WatchdogDecision>,
     /// The latest voters from a cluster snapshot.
     announced: Mutex<Option<AnnouncedVoters>>,
     /// Recently denied requests.
@@ -106,7 +102,6 @@ impl VoterShared {
             network,
             views,
             settings,
-            decision: Mutex::default(),
             announced: Mutex::new(None),
             denials: Mutex::default(),
         })
@@ -127,16 +122,13 @@ impl VoterShared {
         matches!(metrics.changed().now_or_never(), Some(Err(_))).then_some(Fatal::Panicked)
     }
 
-    pub(crate) fn has_lost_quorum(&self) -> bool {
-        self.decision.lock().lost_quorum
-    }
-
     /// Keeps the latest voters, no matter which node sent them.
     pub(crate) fn note_announced_voters(&self, cluster_snapshot: &ClusterSnapshot) {
         let ClusterSnapshot { voters_index: index, ref voters, .. } = *cluster_snapshot;
         let mut known = self.announced.lock();
         if known.as_ref().is_none_or(|known| known.index < index) {
             *known = Some(AnnouncedVoters { index, voters: voters.clone() });
+            self.review_elections(known.as_ref());
         }
     }
 
@@ -145,74 +137,37 @@ impl VoterShared {
         Some(self.announced.lock().as_ref()?.voters.get(&voter)?.name.clone())
     }
 
-    fn apply_decision(&self, decision: WatchdogDecision) {
-        let before = std::mem::replace(&mut *self.decision.lock(), decision);
-        if before.lost_quorum != decision.lost_quorum {
-            if decision.lost_quorum {
-                tracing::warn!("this leader reaches no majority of the voters");
-            } else {
-                tracing::info!("this node no longer waits for a majority of the voters");
-            }
-            self.raft.runtime_config().heartbeat(!decision.lost_quorum);
+    /// Raft never tells a voter that it was replaced while it was away, so it would start elections
+    /// for ever. It starts none while a snapshot that is no older than its log lists other voters.
+    fn review_elections(&self, announced: Option<&AnnouncedVoters>) {
+        let metrics = self.raft.server_metrics();
+        let voters_index = metrics.borrow_watched().membership_config.log_id().map(|log| log.index);
+        // Also with an equal index: openraft starts elections until it sees its own removal committed.
+        let is_replaced = announced.is_some_and(|announced| {
+            Some(announced.index) >= voters_index && !announced.voters.contains_key(&self.raft_id)
+        });
+        let config = self.raft.runtime_config();
+        if config.is_elect_enabled() == is_replaced {
+            tracing::debug!(voter = %self.raft_id, is_replaced, "voter was replaced or reinstated");
+            config.elect(!is_replaced);
         }
-        if before.suspend_elections != decision.suspend_elections {
-            let replaced = decision.suspend_elections;
-            tracing::debug!(voter = %self.raft_id, replaced, "voter was replaced or reinstated");
-        }
-        self.raft.runtime_config().elect(!decision.suspend_elections);
     }
 }
 
 /// Runs until it is stopped or Raft fails.
 pub(crate) async fn run(shared: Arc<VoterShared>, mut stop: watch::Receiver<bool>) {
-    let settings = shared.settings;
-    let mut ticks = tokio::time::interval(Duration::from_millis(settings.heartbeat_ms.max(1)));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut watchdog = Watchdog::new(&settings);
-    let begin = Instant::now();
+    let mut metrics = shared.raft.server_metrics();
     loop {
+        // The log may make this node a voter again before any snapshot says so.
+        shared.review_elections(shared.announced.lock().as_ref());
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => break,
-            _ = ticks.tick() => {}
-        }
-        let Some(raft) = shared.raft() else { break };
-        let observation = observation(&shared);
-        let random_below = |bound: u64| fastrand::u64(..bound.max(1));
-        let decision = watchdog.check(observation, millis(begin.elapsed()), random_below);
-        shared.apply_decision(decision);
-        if decision.elect {
-            tracing::info!(voter = %shared.raft_id, "no leader for too long: starting an election");
-            // An error means that Raft stopped; the next tick notices.
-            let _ = shared.muting.during(raft.trigger().elect(false)).await;
+            changed = metrics.changed() => if changed.is_err() { break },
         }
     }
     if let Err(error) = shared.muting.during(shared.raft.shutdown()).await {
         tracing::error!(voter = %shared.raft_id, %error, "Raft did not shut down cleanly");
     }
-}
-
-fn observation(shared: &VoterShared) -> RaftObservation {
-    let metrics = shared.raft.metrics();
-    let metrics = metrics.borrow_watched();
-    let voters: Vec<RaftId> = metrics.membership_config.membership().voter_ids().collect();
-    let voters_index = metrics.membership_config.log_id().map(|log| log.index);
-    // Also with an equal index: openraft starts elections until it sees its own removal committed.
-    let is_replaced = shared.announced.lock().as_ref().is_some_and(|announced| {
-        Some(announced.index) >= voters_index && !announced.voters.contains_key(&shared.raft_id)
-    });
-    RaftObservation {
-        is_leader: metrics.state == ServerState::Leader,
-        has_leader: metrics.current_leader.is_some(),
-        is_voter: voters.contains(&metrics.id),
-        voters: voters.len(),
-        is_replaced,
-        quorum_ack_ms: quorum_ack_ms(&metrics),
-    }
-}
-
-/// For a leader: milliseconds since a quorum last answered, if ever.
-pub(crate) fn quorum_ack_ms(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
-    Some(millis(metrics.last_quorum_acked?.elapsed()))
 }
 
 fn config(settings: &RaftSettings) -> Config {
@@ -221,6 +176,9 @@ fn config(settings: &RaftSettings) -> Config {
         heartbeat_interval: settings.heartbeat_ms * 3 / 2,
         election_timeout_min: settings.election_ms_min,
         election_timeout_max: settings.election_ms_max,
+        // A leader without a quorum must fall silent: the followers that it still reaches would
+        // refuse to vote for another. This is the shortest silence that openraft accepts.
+        quorum_loss_probe_interval: Some(2 * settings.election_ms_max),
         install_snapshot_timeout: settings.snapshot_ms,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_entries),
         max_in_snapshot_log_to_keep: settings.kept_entries,
