@@ -5,7 +5,7 @@ use std::thread::{scope, sleep};
 use anyhow::Result;
 
 use crate::choices::{SECOND, in_turn, one_of, shuffled};
-use crate::cluster::{Cluster, End, HEALS_WITHIN};
+use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::process::App;
 use crate::users::Users;
 
@@ -69,6 +69,32 @@ pub(super) fn jump_while_cut_off(cluster: &Cluster) -> Result<()> {
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
     users.check(cluster)
+}
+
+/// A node restarts behind a cut, while its wall clock is wrong. If it founded a cluster by that
+/// clock, it would stay ahead of the others after the merge.
+// Tests rules start-at-cluster-time (H5), no-second-cluster (G11).
+pub(super) fn restart_while_cut_off(cluster: &Cluster) -> Result<()> {
+    if in_turn(cluster, &[false, true]) {
+        cluster.keep_logs();
+    }
+    cluster.form(3)?;
+    let users = Users::signed_in(cluster, 20)?;
+    for sign in [1, -1] {
+        let alone = cluster.any_running();
+        step(cluster, alone, sign * one_of([10_000, TWO_HOURS_MS]));
+        cluster.partition(&[alone]);
+        cluster.await_health_of(&[alone], HEALS_WITHIN)?;
+        cluster.end(&[alone], one_of([End::Sigkill, End::PowerLoss]))?;
+        cluster.start(alone)?;
+        sleep(RETURN_WITHIN + 10 * SECOND);
+        cluster.partition(&[]);
+        sleep(3 * SECOND);
+        step(cluster, alone, 0);
+        cluster.await_health(HEALS_WITHIN)?;
+        users.check(cluster)?;
+    }
+    Ok(())
 }
 
 /// All clocks are stepped together, and each node restarts afterwards.

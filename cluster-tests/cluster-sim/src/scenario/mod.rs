@@ -152,6 +152,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "jump-alone", run: clocks::jump_alone },
     Scenario { name: "jump-survivor", run: clocks::jump_on_the_last_survivor },
     Scenario { name: "jump-cut-off", run: clocks::jump_while_cut_off },
+    Scenario { name: "restart-cut-off", run: clocks::restart_while_cut_off },
     Scenario { name: "step-and-rollout", run: clocks::step_and_rollout },
     Scenario { name: "clocks-apart", run: clocks::apart_from_the_start },
     Scenario { name: "wrong-founder", run: clocks::wrong_founder },
