@@ -57,6 +57,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "bad-links", run: under_load::bad_links },
     Scenario { name: "one-way", run: under_load::one_way },
     Scenario { name: "pair-cut", run: under_load::pair_cut },
+    Scenario { name: "two-pairs-cut", run: under_load::two_pairs_cut },
     Scenario { name: "cut-off", run: under_load::bridge_and_cut_off },
     Scenario { name: "even-split", run: under_load::even_split },
     Scenario { name: "flapping", run: under_load::flapping },

@@ -95,6 +95,15 @@ pub(super) fn pair_cut(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Four nodes lose two links, each in one direction. The leader removes the node that it does not
+/// hear, and may remove no second one for 30 s. So long, two members cannot catch up with each other.
+pub(super) fn two_pairs_cut(cluster: &Cluster) -> Result<()> {
+    cluster.form(4)?;
+    let leader = cluster.leader()?;
+    let others = shuffled((0..4).filter(|node| *node != leader));
+    cut_for(cluster, vec![(others[0], leader), (others[1], others[2])], 30 * SECOND)
+}
+
 /// Two groups share one node. Then one node is cut off, then two.
 pub(super) fn bridge_and_cut_off(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);

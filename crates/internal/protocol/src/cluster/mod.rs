@@ -338,6 +338,13 @@ impl Cluster {
         self.owns(key) && !self.is_authoritative_for(key)
     }
 
+    /// True if this node cannot catch up with the session for as long as another owner is silent.
+    // Rule wait-for-absent (V13).
+    pub(crate) fn awaits_silent_owner(&self, key: SessionKey) -> bool {
+        let is_silent_source = |owner| self.sources.contains(&owner) && !self.is_reachable(owner);
+        self.is_catching_up_with(key) && self.placement.owners(key.slot()).any(is_silent_source)
+    }
+
     /// True if this node may serve its copies in the slot of `key` without asking another.
     // Rule confirm-with-next-owner (N4).
     pub(crate) fn serves_alone(&self, key: SessionKey) -> bool {

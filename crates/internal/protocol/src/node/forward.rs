@@ -94,7 +94,11 @@ impl Node {
             return;
         }
         if outgoing.is_too_late(now) {
-            return self.refuse_forward(number, UnavailableReason::NoCoordinator);
+            let reason = match self.cluster.awaits_silent_owner(outgoing.commit.key) {
+                true => UnavailableReason::SilentMember,
+                false => UnavailableReason::NoCoordinator,
+            };
+            return self.refuse_forward(number, reason);
         }
         if self.is_creation_refused_everywhere(&outgoing.commit, now) {
             return self.refuse_forward(number, UnavailableReason::SkewedTimestamps);

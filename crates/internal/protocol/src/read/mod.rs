@@ -216,6 +216,9 @@ impl ReadContext<'_> {
 
     /// Why a read has not got the answers that it needs.
     fn why_unfinished(&self, read: &PendingRead, now: Time) -> UnavailableReason {
+        if self.cluster.awaits_silent_owner(read.key) {
+            return UnavailableReason::SilentMember;
+        }
         if self.cluster.is_catching_up_with(read.key) {
             return UnavailableReason::CatchingUp { members: self.cluster.sync_pending() };
         }

@@ -49,6 +49,34 @@ fn no_request_waits_for_an_owner_that_is_known_to_be_down() {
     assert_eq!(net.now, before);
 }
 
+/// Tests rule wait-for-absent (V13): a catch-up that waits for a silent member is not the cause.
+#[test]
+fn a_new_owner_names_the_silent_owner_that_it_cannot_catch_up_with() {
+    let mut net = Net::agreed(3, 2, 0);
+    let key = net.key_owned_by(&[0, 1]);
+    let seen = net.create(0, key).version;
+    net.settle();
+    net.cut(0, 2);
+    let removed = net.incarnation(1);
+    net.crash(1);
+    net.remove(removed);
+    net.run_ms(4 * RECONNECT_GRACE_MS);
+    assert!(net.node(2).is_synced() && net.node(2).owns(key), "c is ready, and a new owner");
+    for token in [Some(seen.clone()), None] {
+        let opened = net.open(2, key, token);
+        assert_eq!(opened, OpenOutcome::Unavailable(UnavailableReason::SilentMember));
+    }
+    let edits = net.edits(2, key, vec![set("register", "x")]);
+    let outcome = net.try_commit(2, edits);
+    assert_eq!(outcome, CommitOutcome::Unavailable(UnavailableReason::SilentMember));
+    net.lose(|_| true);
+    net.reconnect();
+    let catching_up = UnavailableReason::CatchingUp { members: 1 };
+    assert_eq!(net.open(2, key, None), OpenOutcome::Unavailable(catching_up), "a is only slow");
+    net.calm();
+    assert!(matches!(net.open(2, key, Some(seen)), OpenOutcome::Session { .. }));
+}
+
 /// Tests rule report-lost-writes (K3): the view with the writer may be on its way.
 #[test]
 fn an_owner_that_is_down_does_not_shorten_the_wait_for_a_new_writer() {

@@ -299,8 +299,8 @@ fn only_authoritative_owners_deny_a_session() {
     for number in [1, 2] {
         assert_eq!(
             net.open(2, self::key(number), None),
-            OpenOutcome::Unavailable(UnavailableReason::CatchingUp { members: 2 }),
-            "c has not caught up"
+            OpenOutcome::Unavailable(UnavailableReason::SilentMember),
+            "c has not caught up with the owners, which are silent"
         );
     }
 }
