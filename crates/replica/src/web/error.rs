@@ -6,17 +6,15 @@ use std::sync::{Arc, Weak};
 use axum::Extension;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, REFERER, RETRY_AFTER,
-};
+use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use protocol::UnavailableReason;
 use session::EditError;
 
+use super::head::Head;
 use crate::error::{CommitError, Error, OpenError, ReadError, WriteError};
-use crate::session::request::Initiator;
 
 impl Error {
     /// The HTTP status of this error.
@@ -141,14 +139,14 @@ pub struct FailedRequest {
 }
 
 impl FailedRequest {
-    pub(super) fn of<B>(request: &Request<B>) -> Self {
+    pub(super) fn of<B>(request: &Request<B>, head: &Head<'_>) -> Self {
         let original = request.extensions().get().map(|OriginalUri(uri)| uri);
-        let is_own_form = !request.method().is_safe() && !Initiator::of(request).is_other_origin();
+        let is_own_form = !request.method().is_safe() && !head.has_other_origin();
         Self {
             method: request.method().clone(),
             uri: original.unwrap_or_else(|| request.uri()).clone(),
-            accept: request.headers().get(ACCEPT).cloned(),
-            form_page: if is_own_form { request.headers().get(REFERER).cloned() } else { None },
+            accept: head.accept.cloned(),
+            form_page: head.referer.filter(|_| is_own_form).cloned(),
         }
     }
 

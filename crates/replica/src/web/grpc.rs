@@ -7,6 +7,7 @@ use axum::response::Response;
 use http_body_util::BodyExt as _;
 
 use super::error::percent_encode;
+use super::head::Head;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -46,8 +47,8 @@ impl Error {
 }
 
 /// The content type of a request, if it is a call of gRPC or gRPC-Web.
-pub(super) fn content_type(headers: &HeaderMap) -> Option<HeaderValue> {
-    headers.get(CONTENT_TYPE).filter(|it| it.as_bytes().starts_with(b"application/grpc")).cloned()
+pub(super) fn content_type(head: &Head<'_>) -> Option<HeaderValue> {
+    head.content_type.filter(|it| it.as_bytes().starts_with(b"application/grpc")).cloned()
 }
 
 /// If these headers or trailers report a failed call, an HTTP status of the same class.

@@ -1,17 +1,10 @@
 //! Finds out that a client will not keep the cookies of a response. Its user would be signed out
 //! without any error.
 
-use axum::extract::Request;
-use axum::http::HeaderName;
-use axum::http::header::UPGRADE_INSECURE_REQUESTS;
-
+use super::head::{Head, text};
 use super::layer::Settings;
-use super::origin::{SEC_FETCH_SITE, host_of, is_plain_http, text};
 use crate::config::SameSite;
 use crate::session::request::{CookieKind, Reply};
-
-static SEC_FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
-static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// Why the client of a request does not keep cookies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,15 +18,15 @@ pub(super) enum CookieRefusal {
 }
 
 impl CookieRefusal {
-    pub(super) fn of<B>(request: &Request<B>, settings: &Settings) -> Option<Self> {
+    pub(super) fn of(head: &Head<'_>, settings: &Settings) -> Option<Self> {
         let section = settings.replica.cookie();
         if settings.session_header.is_some() {
             Some(Self::SessionHeader)
-        } else if section.secure && is_plain_http(request.headers()) {
+        } else if section.secure && head.is_plain_http() {
             Some(Self::PlainHttp)
-        } else if section.domain.as_ref().is_some_and(|domain| is_outside(request, domain)) {
+        } else if section.domain.as_ref().is_some_and(|domain| is_outside(head, domain)) {
             Some(Self::OtherDomain)
-        } else if section.same_site != SameSite::None && is_embedded_elsewhere(request) {
+        } else if section.same_site != SameSite::None && is_embedded_elsewhere(head) {
             Some(Self::OtherSite)
         } else {
             None
@@ -75,12 +68,11 @@ impl CookieRefusal {
 }
 
 /// True if a browser has asked a host that is neither `domain` nor one of its subdomains.
-fn is_outside<B>(request: &Request<B>, domain: &str) -> bool {
-    let headers = request.headers();
-    if !headers.contains_key(&SEC_FETCH_SITE) && !headers.contains_key(UPGRADE_INSECURE_REQUESTS) {
+fn is_outside(head: &Head<'_>, domain: &str) -> bool {
+    if head.fetch_site.is_none() && head.upgrade_insecure.is_none() {
         return false;
     }
-    let Some(hosts) = text(headers, &FORWARDED_HOST).or_else(|| host_of(request)) else {
+    let Some(hosts) = text(head.forwarded_host).or_else(|| head.host()) else {
         return false;
     };
     // Each proxy may append a host, and the first one may have a port.
@@ -90,8 +82,7 @@ fn is_outside<B>(request: &Request<B>, domain: &str) -> bool {
 }
 
 /// True for a request of another site that loads no page into a tab.
-fn is_embedded_elsewhere<B>(request: &Request<B>) -> bool {
-    let headers = request.headers();
-    headers.get(&SEC_FETCH_SITE).is_some_and(|site| site == "cross-site")
-        && headers.get(&SEC_FETCH_DEST).is_some_and(|destination| destination != "document")
+fn is_embedded_elsewhere(head: &Head<'_>) -> bool {
+    head.fetch_site.is_some_and(|site| site == "cross-site")
+        && head.fetch_destination.is_some_and(|destination| destination != "document")
 }

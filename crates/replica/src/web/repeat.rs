@@ -1,6 +1,5 @@
 //! Tells a browser to repeat a request whose cookies were replaced while it was on its way.
 
-use axum::http::Uri;
 use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse, Redirect, Response};
 
@@ -11,8 +10,7 @@ use crate::limits::{REPEAT_PAUSE, REPEATS_MAX};
 ///
 /// Each redirect may reach another node, and no node knows when an id was replaced. So the query
 /// counts the redirects by a trailing `&` each, which its parsers skip.
-pub(super) async fn response(uri: &Uri) -> Option<Response> {
-    let query = uri.query().unwrap_or_default();
+pub(super) async fn response(query: &str) -> Option<Response> {
     if query.len() - query.trim_end_matches('&').len() >= REPEATS_MAX {
         return None;
     }

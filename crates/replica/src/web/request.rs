@@ -1,18 +1,18 @@
 //! Lazy access to the session of one request: opened when the handler first asks for it, committed
 //! before the response is sent.
 
-use std::pin::Pin;
-use std::pin::pin;
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use axum::extract::{OriginalUri, Request};
-use axum::http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, USER_AGENT, VARY,
-};
-use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode, Uri};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, VARY};
+use axum::http::uri::PathAndQuery;
+use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 use protocol::{AckReport, UnavailableReason};
 use smallvec::SmallVec;
@@ -22,10 +22,11 @@ use tracing::{Instrument as _, Span};
 use super::connection::UpgradedSession;
 use super::cookies::{self, Cookies};
 use super::error::{FailedRequest, accepts, reword};
+use super::head::Head;
 use super::layer::{Render, Settings};
 use super::refused_cookies::CookieRefusal;
 use super::same_origin::TrustedOrigin;
-use super::{body_use, event_stream, grpc, origin, repeat};
+use super::{body_use, event_stream, grpc, repeat};
 use crate::error::{Error, OpenError};
 use crate::limits::SLOW_REQUEST;
 use crate::replica::Replica;
@@ -63,11 +64,12 @@ struct Inner {
     is_method_safe: bool,
     /// True if the request needs the approval of a `SameOriginLayer` to get its session.
     may_be_forged: bool,
-    uri: Uri,
+    /// As the client has sent them. `None` without a query.
+    path_and_query: Option<PathAndQuery>,
     /// The content type, if the request is a gRPC call.
     grpc: Option<HeaderValue>,
     /// The `on_error` of the innermost layer that has one.
-    on_error: Mutex<Option<(Arc<Render>, FailedRequest)>>,
+    on_error: Mutex<Option<(Arc<Render>, Box<FailedRequest>)>>,
     /// The same request in the next layer around this one.
     outer: Weak<Self>,
     /// Empty until a handler asks for the session.
@@ -86,22 +88,24 @@ impl RequestSession {
             Some(name) => Cookies::of_header(headers, name, section),
             None => Cookies::of(headers),
         };
-        let on_error = settings.on_error.clone().map(|render| (render, FailedRequest::of(request)));
+        let head = Head::of(request);
+        let failed_request = || Box::new(FailedRequest::of(request, &head));
+        let on_error = settings.on_error.clone().map(|render| (render, failed_request()));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
-        let original = request.extensions().get().map(|OriginalUri(uri)| uri);
+        let uri = request.extensions().get().map_or_else(|| request.uri(), |OriginalUri(uri)| uri);
         let limit = settings.replica.config().session().max_per_user;
-        let user_agent = limit.and_then(|_| headers.get(USER_AGENT));
+        let user_agent = limit.and(head.user_agent);
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
-            cookie_refusal: CookieRefusal::of(request, settings),
-            accept: headers.get(ACCEPT).cloned(),
+            cookie_refusal: CookieRefusal::of(&head, settings),
+            accept: head.accept.cloned(),
             user_agent: user_agent.filter(|it| it.as_bytes().starts_with(b"Mozilla/")).cloned(),
-            initiator: Initiator::of(request),
+            initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
-            may_be_forged: settings.session_header.is_none() && origin::may_be_forged(request),
-            uri: original.unwrap_or_else(|| request.uri()).clone(),
-            grpc: grpc::content_type(headers),
+            may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
+            path_and_query: uri.query().and(uri.path_and_query()).cloned(),
+            grpc: grpc::content_type(&head),
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
             opened: OnceCell::new(),
@@ -196,12 +200,18 @@ impl RequestSession {
     /// Waits for the handler. Until it returns, the request counts as a use of its session.
     pub(super) async fn keep_alive_during<T>(
         &self,
-        mut handler: Pin<&mut impl Future<Output = T>>,
+        handler: Pin<&mut impl Future<Output = T>>,
     ) -> T {
+        // A handler that waits for nothing is done before a timer exists.
+        match select(handler, pin!(self.keep_alive())).await {
+            Either::Left((handled, _)) => handled,
+            Either::Right((never, _)) => match never {},
+        }
+    }
+
+    async fn keep_alive(&self) -> Infallible {
         loop {
-            if let Ok(handled) = tokio::time::timeout(SLOW_REQUEST, &mut handler).await {
-                return handled;
-            }
+            tokio::time::sleep(SLOW_REQUEST).await;
             if let Some(opened) = self.0.opened.get() {
                 opened.touch();
             }
@@ -248,7 +258,9 @@ impl RequestSession {
         } else if reply.has_signed_in && self.0.grpc.is_some() {
             response = grpc::end_at_failure(response, opened.session().clone());
         } else if opened.awaits_cookies() && self.lacks_user(&response) {
-            response = Box::pin(repeat::response(&self.0.uri)).await.unwrap_or(response);
+            let query = self.0.path_and_query.as_ref().and_then(PathAndQuery::query);
+            let repeat = repeat::response(query.unwrap_or_default());
+            response = Box::pin(repeat).await.unwrap_or(response);
         }
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);

@@ -8,13 +8,12 @@ use std::task::{Context, Poll};
 
 use axum::extract::Request;
 use axum::http::Uri;
-use axum::http::header::{ORIGIN, UPGRADE};
+use axum::http::header::UPGRADE;
 use axum::response::{IntoResponse, Response};
 use tower::{Layer, Service};
 
-use super::origin::{SEC_FETCH_SITE, host_of, may_be_forged, text};
+use super::head::{Head, text};
 use crate::error::Error;
-use crate::session::request::Initiator;
 
 /// Characters of a header that the log shows: enough for an ordinary origin.
 const LOGGED_CHARACTERS_MAX: usize = 100;
@@ -162,17 +161,14 @@ impl SameOriginLayer {
         self
     }
 
-    fn accepts<B>(&self, request: &Request<B>) -> bool {
-        let headers = request.headers();
-        let origin = || text(headers, &ORIGIN).unwrap_or("null");
-        (request.method().is_safe() && !headers.contains_key(UPGRADE))
-            || !Initiator::of(request).is_other_origin()
-            || self.trusted.iter().any(|is_trusted| is_trusted(origin()))
+    fn accepts(&self, head: &Head<'_>) -> bool {
+        let origin = text(head.origin).unwrap_or("null");
+        !head.has_other_origin() || self.trusted.iter().any(|is_trusted| is_trusted(origin))
     }
 
-    fn log_refusal<B>(&self, request: &Request<B>) {
-        let site = text(request.headers(), &SEC_FETCH_SITE);
-        let origin = text(request.headers(), &ORIGIN);
+    fn log_refusal(&self, head: &Head<'_>) {
+        let site = text(head.fetch_site);
+        let origin = text(head.origin);
         let cause = match (site, origin) {
             (Some("same-site"), _) => RefusalCause::OtherSubdomain,
             (Some(_), _) => RefusalCause::OtherSite,
@@ -182,7 +178,7 @@ impl SameOriginLayer {
         let line = format!(
             "refused a request (Origin: {}, Host: {}, Sec-Fetch-Site: {}): {}",
             quoted(origin),
-            quoted(host_of(request)),
+            quoted(head.host()),
             quoted(site),
             cause.advice()
         );
@@ -233,12 +229,15 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        if !self.layer.accepts(&request) {
-            self.layer.log_refusal(&request);
-            return Box::pin(async { Ok(Error::CrossOrigin.into_response()) });
-        }
-        if may_be_forged(&request) {
-            request.extensions_mut().insert(TrustedOrigin);
+        if !request.method().is_safe() || request.headers().contains_key(UPGRADE) {
+            let head = Head::of(&request);
+            if !self.layer.accepts(&head) {
+                self.layer.log_refusal(&head);
+                return Box::pin(async { Ok(Error::CrossOrigin.into_response()) });
+            }
+            if head.may_be_forged() {
+                request.extensions_mut().insert(TrustedOrigin);
+            }
         }
         let handled = self.inner.call(request);
         Box::pin(async { handled.await.map(IntoResponse::into_response) })
