@@ -30,10 +30,9 @@ use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use replica::Replica;
 use tokio::net::TcpListener;
-use tower::layer::layer_fn;
-use tower::util::MapResponseLayer;
+use tower::util::{MapResponse, MapResponseLayer};
 
-use crate::host::OnlyLoopback;
+use crate::host::HostCheck;
 pub use crate::memory::{mem, mem_with_node};
 
 /// Header with the name of the node that answered.
@@ -57,8 +56,7 @@ pub fn serve(
         if is_open {
             router = router.merge(example(&replica));
         }
-        let router = with_layers(router, &replica, http);
-        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
+        serve_routes(&replica, router, listener, signal).await
     })
 }
 
@@ -94,8 +92,7 @@ pub fn serve_sidecar(
             }
             routes = routes.merge(example(&replica));
         }
-        let router = with_layers(routes, &replica, http);
-        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
+        serve_routes(&replica, routes, listener, signal).await
     })
 }
 
@@ -117,17 +114,19 @@ fn example(replica: &Replica) -> Router {
     confine::to_plain_nodes(sessions, replica).merge(status.with_state(replica.clone()))
 }
 
-fn with_layers(router: Router, replica: &Replica, http: SocketAddr) -> Router {
+async fn serve_routes(
+    replica: &Replica,
+    routes: Router,
+    listener: TcpListener,
+    signal: BoxFuture<'static, ()>,
+) -> io::Result<()> {
     let name = HeaderValue::try_from(replica.name()).expect("the name of a node is a DNS label");
-    let add_name = MapResponseLayer::new(move |mut response: Response| {
+    let named = MapResponse::new(routes.with_state(()), move |mut response: Response| {
         response.headers_mut().insert(NODE, name);
         response
     });
-    match http.ip().is_loopback() {
-        // One call with both, because each call of `layer` costs time in every request.
-        true => router.layer((layer_fn(OnlyLoopback), add_name)),
-        false => router.layer(add_name),
-    }
+    let app = HostCheck { inner: named, is_on_loopback: listener.local_addr()?.ip().is_loopback() };
+    replica.serve_service(signal, listener, app).await.map_err(io::Error::other)
 }
 
 /// Warns in the log about routes that are reachable beyond loopback, or missing there.
