@@ -57,6 +57,15 @@ impl Session {
         }
     }
 
+    /// The number of attributes that are not absent.
+    #[must_use]
+    pub fn present_count(&self) -> usize {
+        if self.attributes.has_overflow() {
+            return self.present().count();
+        }
+        self.attributes.len() - self.attributes.removed()
+    }
+
     /// The attributes that are not absent, sorted by name.
     pub fn present(&self) -> impl Iterator<Item = (AttributeName, AttributeValue)> + '_ {
         let mut all: Vec<_> = self.attributes.iter().collect();

@@ -45,11 +45,11 @@ impl Side {
         (self.standing, self.nodes, self.is_established, Reverse(self.oldest))
     }
 
-    pub(crate) fn encode_into(&self, bytes: &mut Vec<u8>) {
-        bytes.push(self.standing as u8);
-        bytes.push(u8::from(self.is_established) | u8::from(self.is_lasting) << 1);
-        bytes.extend_from_slice(&self.nodes.to_be_bytes());
-        bytes.extend_from_slice(&self.oldest.0.to_be_bytes());
+    pub(crate) fn encode_into(&self, bytes: &mut impl Extend<u8>) {
+        let flags = u8::from(self.is_established) | u8::from(self.is_lasting) << 1;
+        bytes.extend([self.standing as u8, flags]);
+        bytes.extend(self.nodes.to_be_bytes());
+        bytes.extend(self.oldest.0.to_be_bytes());
     }
 
     /// `None` for bytes that no node writes.

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
+use smallvec::SmallVec;
 
 use crate::limits::TOKEN_ENTRIES_MAX;
 use crate::{HybridTime, Incarnation, SessionKey, Side, Time, VersionVector};
@@ -15,6 +16,9 @@ const HEAD_BYTES: usize = 1 + 6;
 const ENTRY_BYTES: usize = 16;
 const MAC_BYTES: usize = 16;
 const BYTES_MAX: usize = HEAD_BYTES + Side::BYTES + TOKEN_ENTRIES_MAX * ENTRY_BYTES + MAC_BYTES;
+
+/// The bytes of a token. Those of up to six writers need no allocation.
+type Buffer = SmallVec<u8, 144>;
 
 /// The version vector that a client has seen, which makes it read its own writes on every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -68,18 +72,18 @@ impl TokenKeys {
     ) -> String {
         let mut version = token.version.clone();
         version.keep_newest(TOKEN_ENTRIES_MAX);
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + version.len() * ENTRY_BYTES + MAC_BYTES);
+        let mut bytes = Buffer::new();
         bytes.push(if side.is_some() { LAYOUT_WITH_SIDE } else { LAYOUT });
-        bytes.extend_from_slice(&token.may_expire.0.min((1 << 48) - 1).to_be_bytes()[2..]);
+        bytes.extend(&token.may_expire.0.min((1 << 48) - 1).to_be_bytes()[2..]);
         if let Some(side) = side {
             side.encode_into(&mut bytes);
         }
         for (incarnation, hlc) in version.iter() {
-            bytes.extend_from_slice(&incarnation.0.to_be_bytes());
-            bytes.extend_from_slice(&hlc.0.to_be_bytes());
+            bytes.extend(incarnation.0.to_be_bytes());
+            bytes.extend(hlc.0.to_be_bytes());
         }
         let mac = mac(&self.macs[0], key, &bytes).finalize().into_bytes();
-        bytes.extend_from_slice(&mac[..MAC_BYTES]);
+        bytes.extend(&mac[..MAC_BYTES]);
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
@@ -103,8 +107,7 @@ impl TokenKeys {
         if text.len() > BYTES_MAX.div_ceil(3) * 4 {
             return Err(TokenError::Malformed);
         }
-        // The decoder needs space for whole groups of three bytes.
-        let mut buffer = [0; BYTES_MAX.next_multiple_of(3)];
+        let mut buffer: Buffer = smallvec::from_elem(0, base64::decoded_len_estimate(text.len()));
         let length =
             URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).map_err(|_| TokenError::Malformed)?;
         let bytes = &buffer[..length];

@@ -2,8 +2,8 @@
 //! name.
 
 use std::str::FromStr;
-use std::sync::Arc;
 
+use smol_str::SmolStr;
 use thiserror::Error;
 
 /// Longest label that DNS allows, in bytes.
@@ -20,14 +20,14 @@ pub struct NameError {
     text: String,
 }
 
-fn check(what: &'static str, text: &str) -> Result<Arc<str>, NameError> {
+fn check(what: &'static str, text: &str) -> Result<SmolStr, NameError> {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let valid = (1..=NAME_BYTES_MAX).contains(&text.len())
         && text.bytes().all(allowed)
         && !text.starts_with('-')
         && !text.ends_with('-');
     if valid {
-        Ok(Arc::from(text))
+        Ok(text.into())
     } else {
         // An invalid name may be very long, so the message shows only its beginning.
         let text = text.chars().take(NAME_BYTES_MAX).collect();
@@ -41,7 +41,7 @@ macro_rules! label {
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[derive(derive_more::Debug, derive_more::Display)]
         #[debug("{self}")]
-        pub struct $name(Arc<str>);
+        pub struct $name(SmolStr);
 
         impl $name {
             /// Returns the name as a string.

@@ -17,7 +17,7 @@ use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::key::{Codec, Register};
 use crate::session::plan::{Scope, SessionAction};
 use crate::session::repository::{Loaded, worst_report};
-use crate::session::working_copy::{Action, Undo};
+use crate::session::working_copy::{Action, Attempt, Undo};
 
 impl Session {
     /// Commits the edits made so far, and loads the current state of the session. Call it in
@@ -170,37 +170,40 @@ impl Session {
     /// Writes, creates or ends the session. If the plan is empty, the request still counts as a
     /// use. The caller holds `commit_lock`.
     pub(super) async fn run_next_action(&self) -> Result<Option<AckReport>, Failure> {
-        let attempt = self.working().take_attempt()?;
-        let Some(attempt) = attempt else {
+        let action = self.working().take_attempt()?.map(|attempt| {
+            let span = tracing::debug_span!("commit", edits = attempt.action.edit_count());
+            // Each future is boxed, so that a read has a small one, and a write none for a login.
+            Box::pin(self.run_attempt(attempt)).instrument(span)
+        });
+        let Some(action) = action else {
             self.touch();
             return Ok(None);
         };
-        let span = tracing::debug_span!("commit", edits = attempt.action.edit_count());
-        let action = async move {
-            let commit = self.start_commit(attempt.undo);
-            let end_others_of = attempt.end_others_of.as_ref();
-            let committed = match attempt.action {
-                Action::Create(mut new) => {
-                    return Box::pin(self.log_in(&mut new, end_others_of, commit)).await;
-                }
-                Action::Write { key, context, edits } => self.write(key, context, edits).await,
-                Action::End { key, context } => Box::pin(self.end(key, context)).await,
-                Action::Nothing => Ok(AckReport::default()),
-            };
-            let report = match committed {
-                Ok(report) => self.repository().count_other_side(report),
-                Err(failure) => return Err(commit.fail(failure)),
-            };
-            commit.succeed(report);
-            match end_others_of {
-                Some(user) => Ok(worst_report(report, Box::pin(self.end_others(user)).await?)),
-                None => Ok(report),
-            }
-        };
-        // Each future is boxed, so that a read has a small one, and a write none for a login.
-        let report = Box::pin(action).instrument(span).await?;
+        let report = action.await?;
         self.working().note_success(report);
         Ok(Some(report))
+    }
+
+    async fn run_attempt(&self, attempt: Attempt) -> Result<AckReport, Failure> {
+        let commit = self.start_commit(attempt.undo);
+        let end_others_of = attempt.end_others_of.as_ref();
+        let committed = match attempt.action {
+            Action::Create(mut new) => {
+                return Box::pin(self.log_in(&mut new, end_others_of, commit)).await;
+            }
+            Action::Write { key, context, edits } => self.write(key, context, edits).await,
+            Action::End { key, context } => Box::pin(self.end(key, context)).await,
+            Action::Nothing => Ok(AckReport::default()),
+        };
+        let report = match committed {
+            Ok(report) => self.repository().count_other_side(report),
+            Err(failure) => return Err(commit.fail(failure)),
+        };
+        commit.succeed(report);
+        match end_others_of {
+            Some(user) => Ok(worst_report(report, Box::pin(self.end_others(user)).await?)),
+            None => Ok(report),
+        }
     }
 
     /// Records the time of use, at intervals. It does not wait for the touch, and ignores a session

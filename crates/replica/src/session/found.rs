@@ -12,7 +12,7 @@ pub(super) struct Found {
     pub(super) unavailable: Option<UnavailableReason>,
     /// The session that the client named and no node knows, with its version token. It may live in
     /// another cluster, so it is remembered even after this request has created a session.
-    pub(super) unknown: Option<(SessionKey, Option<VersionToken>)>,
+    pub(super) unknown: Option<Box<(SessionKey, Option<VersionToken>)>>,
     /// True if the reload before a renewal has found the session ended.
     pub(super) has_ended: bool,
     /// The version at which the request read the session.

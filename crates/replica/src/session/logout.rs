@@ -71,7 +71,7 @@ impl Session {
     /// Ends the session that the client named, although no node knew it: another cluster may.
     // Rule logout-outlasts-merge (D13).
     pub(super) async fn end_unknown(&self) -> Result<(), Failure> {
-        let Some((key, version_token)) = self.working().found.unknown.clone() else {
+        let Some((key, version_token)) = self.working().found.unknown.as_deref().cloned() else {
             return Ok(());
         };
         let seen = version_token.unwrap_or_default().version;

@@ -70,7 +70,7 @@ impl Session {
                     }
                     None => {}
                 }
-                working.found.unknown = Some((key, version_token));
+                working.found.unknown = Some(Box::new((key, version_token)));
                 return Self::new(repository, working);
             }
             Err(reason) => {

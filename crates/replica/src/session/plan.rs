@@ -25,7 +25,7 @@ pub(crate) struct Plan {
     /// session is then created even without an edit.
     pub(super) promised_id: Option<SessionId>,
     /// The refresh token that is created with that session.
-    pub(super) refresh_token: Option<NewRefreshToken>,
+    pub(super) refresh_token: Option<Box<NewRefreshToken>>,
     /// The user whose other sessions end, until that has succeeded.
     pub(crate) end_others_of: Option<UserName>,
     /// The stamp that the stored login gets when its user's other sessions end. It is among the

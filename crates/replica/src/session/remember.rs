@@ -39,8 +39,9 @@ impl Session {
         if linked.is_ok() && matches!(validity, Some(Validity::Rolling(_))) {
             linked = working.edit(mark_as_prolonging());
         }
-        working.plan.refresh_token = planned.filter(|_| linked.is_ok());
-        if let Some(token) = working.plan.refresh_token {
+        let planned = planned.filter(|_| linked.is_ok());
+        working.plan.refresh_token = planned.map(Box::new);
+        if let Some(token) = planned {
             // Unless a form already depends on another id.
             working.plan.promised_id.get_or_insert_with(|| token.session_id(user));
         }
@@ -54,7 +55,7 @@ impl Session {
     pub(super) async fn keep_refresh_token(&self, new: &mut NewSession) {
         let repository = self.repository();
         let is_link = |edit: &Edit| *edit.name() == LINK;
-        if let Some(planned) = self.working().plan.refresh_token {
+        if let Some(planned) = &self.working().plan.refresh_token {
             // If a failed commit has planned it, the working copy still names the old one.
             new.content.retain(|edit| !is_link(edit));
             new.content.push(link_to(planned.key));
@@ -83,7 +84,7 @@ impl Session {
             let lifetime = stored_refresh_token(&data).map(|(_, lifetime)| lifetime);
             let planned = NewRefreshToken::new(key, validity, lifetime.unwrap_or_default());
             new.promised_id.get_or_insert_with(|| planned.session_id(user));
-            self.working().plan.refresh_token = Some(planned);
+            self.working().plan.refresh_token = Some(Box::new(planned));
         }
     }
 
@@ -109,7 +110,7 @@ impl Session {
         // It must not displace a device if a parallel sign-in has just replaced its session.
         inherited
             .extend(new.marks.iter().filter(|mark| mark.name().as_str() == MADE_FROM).cloned());
-        match Box::pin(repository.store_refresh_token(planned, user, inherited)).await {
+        match Box::pin(repository.store_refresh_token(*planned, user, inherited)).await {
             // The request that has ended the session could not end this token yet.
             Ok((token, _)) if self.has_ended_here().await => {
                 drop(repository.end_refresh_token(&token, EndReason::Rotated));

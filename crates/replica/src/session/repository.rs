@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use protocol::{
     Ack, AckReport, Commit, CommitOutcome, CommitReceipt, Lifecycle, OpenOutcome, TouchedCopy,
     UnavailableReason, UserSession,
@@ -221,8 +222,7 @@ impl Repository {
         level: Ack,
     ) -> impl Future<Output = Result<CommitReceipt, Failure>> + use<> {
         let commit = Commit { key, lifecycle: Lifecycle::Keep, context, edits, level };
-        let outcome = self.driver.commit(commit);
-        async { into_receipt(outcome.await) }
+        self.driver.commit(commit).map(into_receipt)
     }
 
     /// Records a use of the session without waiting; false if this node refuses that.
@@ -252,14 +252,11 @@ impl Repository {
     ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
         let lifecycle = Lifecycle::End(reason);
         let commit = Commit { key, lifecycle, context, edits: conditions, level: Ack::All };
-        let outcome = self.driver.commit(commit);
-        async {
-            match into_receipt(outcome.await) {
-                Ok(receipt) => Ok(Some(receipt.report)),
-                Err(Failure { error: CommitError::Gone(_), .. }) => Ok(None),
-                Err(failure) => Err(failure),
-            }
-        }
+        self.driver.commit(commit).map(|outcome| match into_receipt(outcome) {
+            Ok(receipt) => Ok(Some(receipt.report)),
+            Err(Failure { error: CommitError::Gone(_), .. }) => Ok(None),
+            Err(failure) => Err(failure),
+        })
     }
 
     /// Starts to end a session on all nodes, and does not wait for the result.

@@ -13,7 +13,7 @@ use session::{
     UserName, VersionToken, VersionVector, purge_after,
 };
 
-pub(super) use self::attempt::{Action, Undo};
+pub(super) use self::attempt::{Action, Attempt, Undo};
 #[cfg(feature = "axum")]
 pub(super) use self::changes::ClientChanges;
 pub(super) use self::new_session::{NewSession, OldSession};

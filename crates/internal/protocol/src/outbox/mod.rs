@@ -95,12 +95,14 @@ pub(crate) struct Outbox {
     peers: BTreeMap<Incarnation, PeerOutbox>,
     /// The delta of the latest local write, until no peer can take a batch.
     written: Option<Delta>,
+    /// False if no peer can have a batch to send. Every read asks for one.
+    may_send: bool,
     sessions_max: usize,
 }
 
 impl Outbox {
     pub(crate) const fn new(sessions_max: usize) -> Self {
-        Self { peers: BTreeMap::new(), written: None, sessions_max }
+        Self { peers: BTreeMap::new(), written: None, may_send: false, sessions_max }
     }
 
     /// Adds a peer that may lack anything in these slots.
@@ -118,6 +120,7 @@ impl Outbox {
     }
 
     pub(crate) fn peer_mut(&mut self, peer: Incarnation) -> Option<&mut PeerOutbox> {
+        self.may_send = true;
         self.peers.get_mut(&peer)
     }
 
@@ -135,7 +138,7 @@ impl Outbox {
         counters: &mut Counters,
     ) {
         let sessions_max = self.sessions_max;
-        let Some(outbox) = self.peers.get_mut(&peer) else { return };
+        let Some(outbox) = self.peer_mut(peer) else { return };
         // A slot that waits for a comparison covers its sessions. But a write that a client waits
         // for should not wait for the whole slot.
         let covered = outbox.slots.contains(&key.slot());
@@ -194,8 +197,10 @@ impl Outbox {
         let next = |(peer, outbox): (&Incarnation, &mut PeerOutbox)| {
             Some((*peer, outbox.next_batch(store, written, now)?))
         };
-        let Some((peer, batch)) = self.peers.iter_mut().find_map(next) else {
+        let found = if self.may_send { self.peers.iter_mut().find_map(next) } else { None };
+        let Some((peer, batch)) = found else {
             self.written = None;
+            self.may_send = false;
             return None;
         };
         counters.batches_sent += 1;
@@ -210,6 +215,7 @@ impl Outbox {
         lanes: &mut Lanes,
         counters: &mut Counters,
     ) -> Vec<Incarnation> {
+        self.may_send = true;
         let mut pulls = Vec::new();
         for (peer, outbox) in &mut self.peers {
             outbox.handle_tick(now, counters, |sent| lanes.confirm_loss(*peer, Lane::Live, sent));
@@ -238,7 +244,7 @@ impl Outbox {
         batch: u64,
         refused: &[SessionKey],
     ) -> SentSessions {
-        let Some(outbox) = self.peers.get_mut(&peer) else {
+        let Some(outbox) = self.peer_mut(peer) else {
             return SentSessions::new();
         };
         outbox.acknowledge(batch, refused)

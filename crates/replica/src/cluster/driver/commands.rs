@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::Either;
 use protocol::{
     Commit, CommitOutcome, Event, Lifecycle, Node, OpenOutcome, StateRef, Ticket, TouchedCopy,
     UnavailableReason,
@@ -81,8 +82,11 @@ impl Driver {
 
     /// The session, and whether this node has answered without asking another.
     async fn read(&self, key: SessionKey, token: Option<VersionToken>) -> (OpenOutcome, bool) {
-        let ask = |deadline| {
-            self.ask(key, |node, ticket, now| node.open(ticket, key, token.clone(), deadline, now))
+        let ask = |deadline: Option<Time>| {
+            self.ask(key, |node, ticket, now| {
+                let deadline = deadline.unwrap_or_else(|| now.plus(millis(OPEN_TIMEOUT)));
+                node.open(ticket, key, token.clone(), deadline, now);
+            })
         };
         let pending = self.ask_when_serving(OPEN_TIMEOUT, ask).await;
         let is_local = matches!(pending, Pending::Answered(_));
@@ -119,16 +123,16 @@ impl Driver {
         ends::mark_origin(&mut commit);
         let key = commit.key;
         let mut commit = Some(commit);
-        let mut pending = self.start_commit(key, &mut commit, timeout, if_withdrawn);
-        let driver = matches!(pending, Pending::NotServing).then(|| self.clone());
-        async move {
-            if let Some(driver) = driver {
-                let ask = |_| driver.start_commit(key, &mut commit, timeout, if_withdrawn);
-                // Boxed, so that the future of every other commit stays small.
-                pending = Box::pin(driver.ask_when_serving(timeout, ask)).await;
-            }
-            pending.commit_outcome().await
+        let pending = self.start_commit(key, &mut commit, timeout, if_withdrawn);
+        if !matches!(pending, Pending::NotServing) {
+            return Either::Left(pending.commit_outcome());
         }
+        let driver = self.clone();
+        // Boxed, so that the future of every other commit stays small.
+        Either::Right(Box::pin(async move {
+            let ask = |_| driver.start_commit(key, &mut commit, timeout, if_withdrawn);
+            driver.ask_when_serving(timeout, ask).await.commit_outcome().await
+        }))
     }
 
     /// Takes the commit only if a shard does, so that another attempt needs no copy.

@@ -60,8 +60,9 @@ impl Driver {
 
     /// The first page of a range; `None` if it is unavailable.
     pub(crate) async fn read_range(&self, range: &KeyRange) -> Option<RangePage> {
-        let ask = |deadline| {
+        let ask = |deadline: Option<Time>| {
             self.ask(range.first, |node, ticket, now| {
+                let deadline = deadline.unwrap_or_else(|| now.plus(millis(OPEN_TIMEOUT)));
                 node.read_range(ticket, range.clone(), deadline, now);
             })
         };

@@ -54,21 +54,24 @@ impl Driver {
         self.holds_requests.load(Ordering::Relaxed)
     }
 
-    /// Calls `ask` with the deadline of a request, and again if this process serves only later.
+    /// Calls `ask`, and again with the deadline of the request if this process serves only later.
     // Rule requests-outlast-removal (V15).
     pub(super) async fn ask_when_serving(
         &self,
         timeout: Duration,
-        mut ask: impl FnMut(Time) -> Pending,
+        mut ask: impl FnMut(Option<Time>) -> Pending,
     ) -> Pending {
-        let mut deadline = self.clock.now().plus(millis(timeout));
+        let mut deadline = None;
         loop {
-            let pending = ask(deadline);
-            if !matches!(pending, Pending::NotServing) {
-                return pending;
+            match ask(deadline) {
+                Pending::NotServing => {}
+                pending @ (Pending::Refused(_) | Pending::Answered(_) | Pending::Waiting(_)) => {
+                    return pending;
+                }
             }
+            let deadline = deadline.get_or_insert_with(|| self.clock.now().plus(millis(timeout)));
             // Boxed, so that the future of every other request stays small.
-            if !Box::pin(self.wait_until_member(&mut deadline)).await {
+            if !Box::pin(self.wait_until_member(deadline)).await {
                 return Pending::Refused(
                     self.unavailable_reason().unwrap_or(UnavailableReason::Joining),
                 );

@@ -1,6 +1,6 @@
 //! One shard of this process: its state machine, the waiting requests and the output of a call.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use protocol::{CommitOutcome, Event, Node, Ticket, Transmit, UnavailableReason};
 use session::Time;
@@ -13,7 +13,7 @@ use crate::cluster::ends::EndHistory;
 // Rule requests-outlast-removal (V15).
 pub(super) struct Shard {
     pub(super) node: Node,
-    pub(super) waiting: HashMap<Ticket, oneshot::Sender<Event>>,
+    pub(super) waiting: BTreeMap<Ticket, oneshot::Sender<Event>>,
     pub(super) tickets: u64,
     pub(super) ends: EndHistory,
 }
@@ -35,7 +35,7 @@ pub(super) struct Output {
 impl Shard {
     pub(super) fn new(mut node: Node) -> Self {
         node.report_ends();
-        Self { node, waiting: HashMap::new(), tickets: 0, ends: EndHistory::default() }
+        Self { node, waiting: BTreeMap::new(), tickets: 0, ends: EndHistory::default() }
     }
 
     /// Collects the output of the last call. An [`Output`] is too large to be moved in each request.
@@ -87,12 +87,13 @@ impl Pending {
     }
 
     pub(super) async fn commit_outcome(self) -> CommitOutcome {
-        match self {
+        let answer = match self {
             Self::Refused(reason) => return CommitOutcome::Unavailable(reason),
             Self::NotServing => return CommitOutcome::Unavailable(UnavailableReason::Joining),
-            Self::Answered(_) | Self::Waiting(_) => {}
-        }
-        match self.answer().await {
+            Self::Answered(answer) => Some(answer),
+            Self::Waiting(answer) => answer.await.ok(),
+        };
+        match answer {
             Some(Event::Committed(_, outcome)) => outcome,
             // This process is stopping and may already have executed the commit.
             _ => CommitOutcome::Unknown,

@@ -25,8 +25,9 @@ fn sign_in(plan: &mut Plan, name: &str) {
     let lifetime = Lifetime { idle_ms: Some(1_000), absolute_ms: None };
     plan.sign_in(user(name), Attributes::Keep, lifetime);
     plan.promised_id = Some(id(1));
-    plan.refresh_token =
-        Some(NewRefreshToken::new(id(2).key(), Validity::Fixed(Duration::ZERO), lifetime));
+    let refresh_token =
+        NewRefreshToken::new(id(2).key(), Validity::Fixed(Duration::ZERO), lifetime);
+    plan.refresh_token = Some(Box::new(refresh_token));
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

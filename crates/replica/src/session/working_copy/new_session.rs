@@ -110,7 +110,7 @@ impl WorkingCopy {
             deadline,
             ack_level: self.options.ack_level,
             old,
-            unknown: self.found.unknown.clone(),
+            unknown: self.found.unknown.as_deref().cloned(),
             replaced_keys: self.replaced_keys(),
             would_displace_login: self.is_just_replaced(),
         }
@@ -144,7 +144,7 @@ impl WorkingCopy {
 
     fn has_room(&self, attributes: usize, bytes: usize) -> bool {
         let limits = &self.options.limits;
-        self.data.present().count() + attributes <= limits.attributes_max
+        self.data.present_count() + attributes <= limits.attributes_max
             && self.data.size_bytes() + bytes <= limits.session_bytes_max
     }
 }
