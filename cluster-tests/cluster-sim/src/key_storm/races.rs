@@ -25,8 +25,9 @@ const LARGE_BYTES: usize = 17 << 10;
 /// From this round trip on, the reference lets a script that creates a key fail under load.
 const SCRIPTS_FAIL_FROM: Duration = Duration::from_millis(80);
 
-/// A script that has waited too long for its turn has not run, and is sent this often at most.
-const SCRIPT_TRIES_MAX: usize = 5;
+/// A command that has waited too long for its turn has not run, and is sent this often at most. A plain
+/// write needs a turn too if it meets the script.
+const TRIES_MAX: usize = 5;
 
 /// In a command, `@` stands for the key and `~` for [`LARGE_BYTES`] letters.
 struct Race {
@@ -163,21 +164,20 @@ impl RacedKey {
     /// script has failed, and may do so.
     async fn write(self, port: Port, side: usize, round_trip: Duration) -> Result<Option<u64>> {
         tokio::time::sleep(self.starts[side]).await;
-        if side == 0 {
-            let is_far = round_trip >= SCRIPTS_FAIL_FROM;
+        let is_far = round_trip >= SCRIPTS_FAIL_FROM;
+        let script = self.eval();
+        let commands = if side == 0 { &[&*script][..] } else { &self.race.plain };
+        for command in commands {
             for tries in 1.. {
-                let Err(error) = self.send(&port, &self.eval()).await else { break };
+                let Err(error) = self.send(&port, command).await else { break };
                 let text = error.to_string();
-                if is_far && text.contains("a node did not answer") {
+                if is_far && side == 0 && text.contains("a node did not answer") {
                     return Ok(Some(self.name));
                 }
-                if !is_far || !text.contains("LOADING") || tries == SCRIPT_TRIES_MAX {
+                let refusal = if side == 0 { "LOADING" } else { "LOADING the key is busy" };
+                if !is_far || !text.contains(refusal) || tries == TRIES_MAX {
                     return Err(error);
                 }
-            }
-        } else {
-            for command in self.race.plain {
-                self.send(&port, command).await?;
             }
         }
         Ok(None)
