@@ -1,8 +1,7 @@
 //! The commands that race with each other.
 //!
-//! A *plain write* takes no turn, so the reference lets it run in the middle of a command that both
-//! reads and writes. No family has both, except where the result is right even then. `HMSET` stands
-//! for `HSET`, because the count in the reply of a plain write may be wrong.
+//! The reference names what no family has: a read that also sets the expiry beside a plain write, a
+//! plain write of another kind, and two plain creations whose expiries would have to mix.
 
 /// `; ` separates the steps of a pipeline, and `, ` the commands of a transaction or script. `@` is
 /// the key, `#` a digit, `$` a new member, `^` a distant time, and `!` the end of the race. A
@@ -30,7 +29,7 @@ const STRING: &str = "GET @; PEXPIRETIME @";
 const HASH: &str = "HGETALL @; PEXPIRETIME @";
 const SORTED_SET: &str = "ZRANGE @ 0 -1 WITHSCORES; PEXPIRETIME @";
 
-pub(super) static FAMILIES: [Family; 12] = [
+pub(super) static FAMILIES: [Family; 19] = [
     Family {
         name: "strings",
         has_plain_writes: false,
@@ -94,6 +93,49 @@ pub(super) static FAMILIES: [Family; 12] = [
         last: STRING,
     },
     Family {
+        name: "strings and plain writes",
+        has_plain_writes: true,
+        first: &["DEL @", "SET @ #", "SET @ # PXAT ^"],
+        rivals: &[
+            "SET @ #",
+            "> SET @ # PXAT ^",
+            "GETDEL @",
+            "GETSET @ #",
+            "APPEND @ #",
+            "INCRBY @ 10",
+            "REWRITE @",
+        ],
+        last: STRING,
+    },
+    Family {
+        name: "new strings",
+        has_plain_writes: true,
+        first: &["DEL @"],
+        rivals: &["SET @ 1 PXAT ^", "SET @ 2 NX", "> SET @ 3 NX", "INCRBY @ 10"],
+        last: STRING,
+    },
+    Family {
+        name: "expiries and plain writes",
+        has_plain_writes: true,
+        first: &["SET @ #", "SET @ # PXAT ^"],
+        rivals: &[
+            "SET @ #",
+            "> PEXPIREAT @ ^",
+            "PEXPIREAT @ ^ NX",
+            "PEXPIREAT @ ^ XX",
+            "PEXPIREAT @ ^ GT",
+            "PERSIST @",
+        ],
+        last: STRING,
+    },
+    Family {
+        name: "saved strings",
+        has_plain_writes: true,
+        first: &["DEL @", "SET @ # PXAT ^"],
+        rivals: &["MULTI SET @ #, PEXPIREAT @ ^", "SET @ #", "DEL @"],
+        last: STRING,
+    },
+    Family {
         name: "hashes",
         has_plain_writes: false,
         first: &["DEL @", "HSET @ 1 # 2 #", "HSET @ 1 # 2 #; PEXPIREAT @ ^"],
@@ -113,7 +155,31 @@ pub(super) static FAMILIES: [Family; 12] = [
         name: "plain hashes",
         has_plain_writes: true,
         first: &["DEL @", "HSET @ 1 # 2 #", "HSET @ 1 # 2 #; PEXPIREAT @ ^"],
-        rivals: &["DEL @", "HMSET @ # #", "HMSET @ # # # #; HGETALL @"],
+        rivals: &["DEL @", "HSET @ # #", "HSET @ # # # #; HGETALL @"],
+        last: HASH,
+    },
+    Family {
+        name: "hashes and plain writes",
+        has_plain_writes: true,
+        first: &["DEL @", "HSET @ 1 # 2 #"],
+        rivals: &[
+            "HSET @ # #",
+            "> HSET @ 1 # 2 #",
+            "HDEL @ # #",
+            "HINCRBY @ # #",
+            "MULTI DEL @, HSET @ # # # #",
+        ],
+        last: HASH,
+    },
+    Family {
+        name: "saved hashes",
+        has_plain_writes: true,
+        first: &["HSET @ 1 # 2 #", "HSET @ 1 # 2 #; PEXPIREAT @ ^"],
+        rivals: &[
+            "MULTI HMSET @ 1 #, PEXPIREAT @ ^",
+            "MULTI HGETALL @, PEXPIRETIME @",
+            "PEXPIREAT @ ^",
+        ],
         last: HASH,
     },
     Family {
@@ -143,6 +209,13 @@ pub(super) static FAMILIES: [Family; 12] = [
             "ZREMRANGEBYSCORE @ 0 #",
             "MULTI ZREM @ #, ZADD @ # #",
         ],
+        last: SORTED_SET,
+    },
+    Family {
+        name: "scores and plain writes",
+        has_plain_writes: true,
+        first: &["ZADD @ 2 1"],
+        rivals: &["> ZADD @ # 1", "ZADD @ XX CH # 1", "ZADD @ GT CH # 1"],
         last: SORTED_SET,
     },
     Family {

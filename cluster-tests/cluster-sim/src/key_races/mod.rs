@@ -4,6 +4,7 @@
 mod families;
 mod model;
 mod order;
+mod prices;
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -47,7 +48,7 @@ struct Race {
     end_ms: u128,
 }
 
-// Tests rules turn-needs-lease (Q1), intent-hides-steps (Q8).
+// Tests rules turn-needs-lease (Q1), intent-hides-steps (Q8), intent-stops-writes (Q9).
 pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     let round_trip = MILLISECOND * in_turn(cluster, &[0, 2, 10, 30, 100]);
     let nodes = one_of([3, 3, 5]);
@@ -92,7 +93,8 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
         }
     }
     calls.extend(send(cluster, &readers)?);
-    check(&races, calls)
+    check(&races, calls)?;
+    prices::check(cluster, round_trip + jitter)
 }
 
 /// A few races overlap at any time.

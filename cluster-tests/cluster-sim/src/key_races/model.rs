@@ -61,6 +61,7 @@ impl Model {
             "PEXPIREAT" => {
                 let is_refused = !exists
                     || (words.contains(&"NX") && self.expiry.is_some())
+                    || (words.contains(&"XX") && self.expiry.is_none())
                     || (words.contains(&"GT") && self.expiry.is_none_or(|it| numbers[0] <= it));
                 if !is_refused {
                     self.expiry = Some(numbers[0]);

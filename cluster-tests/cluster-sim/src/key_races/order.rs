@@ -106,7 +106,15 @@ impl Search<'_> {
         let is_unconfirmed = self
             .until
             .is_some_and(|read| read != index && self.history[read].sent <= call.answered);
-        reply == call.reply || call.has_failed() || is_unconfirmed
+        // The reference lets two plain writes both report a field as new.
+        let has_twin = || {
+            let mut others = self.history.iter().filter(|other| !std::ptr::eq(*other, call));
+            others.any(|other| other.overlaps(call) && !other.fields().is_disjoint(&call.fields()))
+        };
+        reply == call.reply
+            || call.has_failed()
+            || is_unconfirmed
+            || (reply < call.reply.as_str() && has_twin())
     }
 }
 
@@ -137,11 +145,18 @@ impl Call {
         let Step::Single(command) = &self.step else { return true };
         match command.split(' ').next() {
             Some(name) if READS.contains(&name) => false,
-            Some("GETSET" | "PASS") => true,
+            Some("GETSET" | "HSET" | "PASS") => true,
+            Some("ZADD") if !command.contains("CH") => !self.reply.starts_with("-WRONGTYPE"),
             Some(_) | None => {
                 !["0", "nil"].contains(&&*self.reply) && !self.reply.starts_with("-WRONGTYPE")
             }
         }
+    }
+
+    /// The fields that it writes, if it is a plain `HSET`.
+    fn fields(&self) -> BTreeSet<&str> {
+        let Step::Single(command) = &self.step else { return BTreeSet::new() };
+        command.strip_prefix("HSET @ ").iter().flat_map(|it| it.split(' ').step_by(2)).collect()
     }
 
     fn overlaps(&self, other: &Self) -> bool {
@@ -187,6 +202,14 @@ mod tests {
             let save = (2, 9, "MULTI DEL @, SET @ 2", "[1 OK]");
             let history = [(0, 1, "SET @ 1", "OK"), save, (3, 4, "GET @", reply)];
             assert_eq!(has_order(&history), expected, "{reply}");
+        }
+    }
+
+    #[test]
+    fn only_plain_writes_of_the_same_field_may_both_find_it_new() {
+        for (rival, expected) in [("HSET @ 1 2", true), ("HINCRBY @ 1 1", false)] {
+            let history = [(0, 9, "HSET @ 1 2", "1"), (0, 9, rival, "1")];
+            assert_eq!(has_order(&history), expected, "{rival}");
         }
     }
 

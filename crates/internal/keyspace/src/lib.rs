@@ -73,6 +73,10 @@ struct Scope {
     takes_over: bool,
     /// See [`Keyspace::proceeding_if`].
     may_proceed: bool,
+    /// The intent that the handle stores with each turn.
+    intent: Option<layout::record::IntentKind>,
+    /// See [`Keyspace::setting_expiry`].
+    expiry: Option<Expiry>,
     /// True while the handle takes the turns of several keys.
     has_several_keys: bool,
     command: Option<Arc<scope::command::CommandState>>,
@@ -168,6 +172,12 @@ impl<H: Host> Keyspace<H> {
             expired: read(&self.inner.expired),
             messages_dropped: read(&self.inner.messages_dropped),
         }
+    }
+
+    /// A handle whose `SET`, `GETEX` and `HSET` give their key this expiry, in the same step.
+    #[must_use]
+    pub fn setting_expiry(&self, expiry: Expiry) -> Self {
+        self.with_scope(Scope { expiry: Some(expiry), ..self.scope.clone() })
     }
 
     /// A handle whose commands take no turns and belong to no batch.

@@ -22,6 +22,9 @@ pub(crate) const FIELDS_MAX: usize = 8_000;
 /// Fields that one commit writes or removes. Each may take three more edits, for its counters.
 pub(crate) const FIELDS_AT_ONCE: usize = 1_000;
 
+/// Records that a deletion ends in one round trip. Only a large set has more.
+pub(crate) const ENDS_AT_ONCE: usize = 16;
+
 /// A record of this many bytes takes no further member, because each change sends all its members.
 /// That is about 200 session ids.
 pub(crate) const PART_BYTES: usize = 16 << 10;

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use keyspace::{Batch, Key, KeyspaceError, TURNS_MAX};
 use replica::Replica;
 use replica::keyspace::Keyspace;
-use resp::{Command, Condition, ConnectionCommand, Expiry, KeyCommand};
+use resp::{Command, Condition, ConnectionCommand, ExpireIf, Expiry, KeyCommand, Reply, SetExpiry};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::execute::{self, Outcome};
@@ -27,6 +28,9 @@ struct Transaction {
     turns: Vec<Name>,
     /// The expiries that it gives to keys which it has written before.
     expiries: Vec<(Name, Expiry)>,
+    /// The keys that only get a plain write and then `EXPIRE`. The write stores that expiry, so the
+    /// two are one step without a turn. The flag tells `EXPIRE` that the write has done so.
+    saves: BTreeMap<Name, (Expiry, AtomicBool)>,
     /// True if all its writes are deletions. They run even if the turns do not come.
     only_deletes: bool,
     /// True if it ends the lease of a silent node.
@@ -46,7 +50,8 @@ struct KeyUse {
     is_written: bool,
     /// True if a write would take a turn if it came alone.
     is_deciding: bool,
-    is_prolonged: bool,
+    /// How many commands only extend its life.
+    extensions: usize,
     /// The last command that sets an expiry after a write: its position, and that expiry.
     last_expiry: Option<(usize, Expiry)>,
 }
@@ -54,7 +59,14 @@ struct KeyUse {
 impl KeyUse {
     /// Stores read or write a session and extend its life. That decides nothing, and must be fast.
     const fn needs_turn(&self) -> bool {
-        self.commands > 1 || (self.is_deciding && self.is_prolonged)
+        self.commands > 1 || (self.is_written && self.extensions > 0 && !self.is_save())
+    }
+
+    const fn is_save(&self) -> bool {
+        self.commands == 1
+            && self.extensions == 1
+            && !self.is_deciding
+            && self.last_expiry.is_some()
     }
 
     /// True if two clients could read the same value, and both act on it.
@@ -77,11 +89,16 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     let mut other_written = Vec::new();
     let mut other_read = Vec::new();
     let mut expiries = Vec::new();
+    let mut saves = BTreeMap::new();
     let mut sets_last_expiry = vec![false; commands.len()];
     for (name, key_use) in uses {
         if let Some((position, expiry)) = key_use.last_expiry {
             sets_last_expiry[position] = true;
-            expiries.push((name.clone(), expiry));
+            if key_use.is_save() {
+                saves.insert(name.clone(), (expiry, AtomicBool::new(false)));
+            } else {
+                expiries.push((name.clone(), expiry));
+            }
         }
         if key_use.needs_turn() && key_use.depends_on_turn() {
             relied_on.push(name);
@@ -98,7 +115,7 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
         turns.clear();
     }
     turns.splice(..0, relied_on);
-    if turns.is_empty() && expiries.is_empty() && !has_repeated_write {
+    if turns.is_empty() && expiries.is_empty() && saves.is_empty() && !has_repeated_write {
         return Vec::new();
     }
     // While the transaction has turns, none of its commands may wait for a further one.
@@ -112,6 +129,7 @@ pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
     let transaction = Arc::new(Transaction {
         turns,
         expiries,
+        saves,
         only_deletes,
         takes_over,
         may_proceed,
@@ -139,7 +157,10 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
                 key_use.last_expiry = Some((position, expiry));
             }
             if command.only_extends_life() {
-                uses.entry((database, name.clone())).or_default().is_prolonged = true;
+                let key_use = uses.entry((database, name.clone())).or_default();
+                key_use.extensions += 1;
+                key_use.is_deciding |=
+                    matches!(command, KeyCommand::Expire(_, only) if *only != ExpireIf::default());
                 continue;
             }
         }
@@ -177,10 +198,14 @@ fn is_limiter(commands: &[Option<&Command>]) -> bool {
 
 const fn is_plain_write(command: &Command) -> bool {
     use KeyCommand::{GetAndExpire, HashSet, HashSetMany, Set, SetIfAbsent};
-    matches!(
-        command,
-        Command::Key(_, Set(..) | SetIfAbsent(_) | GetAndExpire(_) | HashSet(_) | HashSetMany(_))
-    )
+    match command {
+        // A time that has passed deletes the key.
+        Command::Key(_, Set(.., expiry) | GetAndExpire(expiry)) => {
+            !matches!(expiry, SetExpiry::Replace(Expiry::At(_)))
+        }
+        Command::Key(_, SetIfAbsent(_) | HashSet(_) | HashSetMany(_)) => true,
+        Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => false,
+    }
 }
 
 fn may_write(command: &Command) -> bool {
@@ -224,10 +249,21 @@ impl Part {
             batch.keep_turns().await;
             batch.keys().clone()
         };
-        if self.sets_last_expiry
-            && let Command::Key(name, _) = &command
-        {
-            keys.end_planned_expiry(Key { database, name });
+        let Command::Key(name, key_command) = &command else {
+            return execute::run(shared, &keys, database, command).await;
+        };
+        match transaction.saves.get(&(database, name.clone())) {
+            Some((expiry, is_stored)) if !self.sets_last_expiry => {
+                let is_set_nx = matches!(key_command, KeyCommand::SetIfAbsent(_));
+                let unwritten = if is_set_nx { Reply::Integer(0) } else { Reply::Null };
+                let keys = keys.setting_expiry(execute::expiry(*expiry));
+                let reply = execute::run(shared, &keys, database, command).await?;
+                is_stored.store(reply != unwritten, Relaxed);
+                return Ok(reply);
+            }
+            Some((_, is_stored)) if is_stored.load(Relaxed) => return Ok(Reply::Integer(1)),
+            None if self.sets_last_expiry => keys.end_planned_expiry(Key { database, name }),
+            Some(_) | None => {}
         }
         execute::run(shared, &keys, database, command).await
     }
@@ -284,10 +320,13 @@ mod tests {
     #[test]
     fn a_transaction_takes_the_turn_of_a_key_that_it_uses_in_several_steps() {
         for (lines, turns, expiries) in [
-            ("HSET s f v; EXPIRE s 9", "", "0s"),
+            ("HSET s f v; EXPIRE s 9", "", ""),
+            ("HSET s f v; EXPIRE s 9 NX", "0s", "0s"),
+            ("SET s v PXAT 1; EXPIRE s 9", "0s", "0s"),
+            ("EXPIRE s 9; HSET s f v", "0s", ""),
             ("HGETALL s; EXPIRE s 9", "", ""),
             ("SET s v EX 9; GET other", "", ""),
-            ("SETNX lock v; PEXPIRE lock 9", "", "0lock"),
+            ("SETNX lock v; PEXPIRE lock 9", "", ""),
             ("EXPIRE k 9; INCR k", "0k", ""),
             ("INCR k; EXPIRE k 9 XX; EXPIRE k 9 GT", "0k", ""),
             ("DEL s; HSET s f v; EXPIRE s 9", "0s", "0s"),

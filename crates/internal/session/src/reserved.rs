@@ -98,3 +98,6 @@ pub const PORT_NAMESPACE: &str = "resp.16";
 
 /// Makes a creation fail if the user has a live session.
 pub const SOLE: &str = "replica.sole";
+
+/// Only an intent has this register. A commit that removes it fails while its key has an intent.
+pub const INTENT: &str = "replica.intent";

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use session::Time;
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::Scope;
 use crate::atomicity::turns::Turn;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
-use crate::layout::record::{self, NEVER};
+use crate::layout::record::{self, IntentKind, NEVER};
 use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER, TURNS_MAX};
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
@@ -34,7 +34,7 @@ pub struct Batch<H: Host> {
 impl<H: Host> Keyspace<H> {
     /// Waits for the turns of the first [`TURNS_MAX`] keys, for at most `resp.wait_max`. All nodes
     /// take them in the order of their names, so no two wait for each other. Within a transaction
-    /// that has turns, it takes none. Meanwhile it stores an intent for each key.
+    /// that has turns, it takes none, nor if it must [proceed](Self::proceeding_if) without one.
     // Rules turn-needs-lease (Q1), intent-hides-steps (Q8).
     pub async fn take_turns(&self, keys: &[Key<'_>]) -> Result<Turns<H>> {
         if self.scope.turns == TurnPolicy::Held {
@@ -47,22 +47,12 @@ impl<H: Host> Keyspace<H> {
             }
         }
         distinct.sort_unstable();
-        let intents = Vec::from_iter(distinct.iter().map(|key| self.intent_for(*key)));
-        let stored = join_all(intents.iter().flatten().map(|intent| intent.store()));
-        let mut turns = join(self.take_in_order(&distinct), stored).await.0?;
-        for (turn, intent) in turns.0.iter_mut().zip(intents) {
-            turn.intent = intent;
-        }
-        Ok(turns)
-    }
-
-    /// The turns of all keys, or none if the batch may [proceed](Self::proceeding_if) without them.
-    async fn take_in_order(&self, keys: &[Key<'_>]) -> Result<Turns<H>> {
         let until = Instant::now() + self.inner.settings.wait_max;
         let mut taker = self.clone();
-        taker.scope.has_several_keys = keys.len() > 1;
+        taker.scope.intent = Some(IntentKind::Batch);
+        taker.scope.has_several_keys = distinct.len() > 1;
         let mut turns = Turns(Vec::new());
-        for &key in keys {
+        for key in distinct {
             let turn = match self.scope.may_proceed {
                 true => taker.ask_for_turn(key, until).await?,
                 false => Some(taker.take_turn_until(key, until).await?),

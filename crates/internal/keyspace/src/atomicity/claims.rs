@@ -1,18 +1,22 @@
 //! Lets a single command take the turn of its key: if its reply or its write depends on what it has
-//! read, or if a script or transaction has an [intent](crate::records::intents) there.
+//! read, or if it meets an [intent](crate::records::intents).
 //!
 //! The command reads first. If it has lost, as a `DEL` of a missing key has, it answers at once and
 //! needs no turn. Otherwise it waits, and reads again. So only the first few of many rivals wait.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Keyspace;
 use crate::atomicity::turns::Turn;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
+use crate::host::outcomes::Attempt;
 use crate::host::sessions::KeyHash;
-use crate::limits::{CLAIM_POLL_INTERVAL, MEMBERS_QUEUED_MAX};
+use crate::layout::record::IntentKind;
+use crate::limits::{CLAIM_POLL_INTERVAL, MEMBERS_QUEUED_MAX, PAUSE_MAX, PAUSE_MIN};
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
 use crate::scope::command::TurnPolicy;
@@ -46,6 +50,9 @@ pub(crate) struct Claim<'a, H: Host> {
     key: Key<'a>,
     if_silent: IfSilent,
     is_deletion: bool,
+    intent: Option<IntentKind>,
+    /// How long the command waits before it starts again, if one of its records has ended.
+    pause: Duration,
     state: ClaimState<H>,
 }
 
@@ -74,7 +81,15 @@ impl<H: Host> Keyspace<H> {
             TurnPolicy::EachCommand => ClaimState::NotAsked,
             TurnPolicy::None | TurnPolicy::Held => ClaimState::Decided(None),
         };
-        Claim { keys: self, key, if_silent, is_deletion: false, state }
+        Claim {
+            keys: self,
+            key,
+            if_silent,
+            is_deletion: false,
+            intent: None,
+            pause: PAUSE_MIN,
+            state,
+        }
     }
 
     /// The claim of a command that adds or removes members. Such a command skips its turn if it has
@@ -108,6 +123,13 @@ impl<H: Host> Claim<'_, H> {
         self
     }
 
+    /// Keeps plain writes away during the turn. A command needs that if no order could explain its
+    /// result after a write between its read and its own write.
+    pub(crate) const fn with_intent(mut self) -> Self {
+        self.intent = Some(IntentKind::Command);
+        self
+    }
+
     /// True until the command may write.
     pub(crate) const fn is_pending(&self) -> bool {
         matches!(self.state, ClaimState::NotAsked | ClaimState::Waiting(_))
@@ -127,13 +149,14 @@ impl<H: Host> Claim<'_, H> {
     ) -> Result<Entry> {
         let Self { keys, key, .. } = *self;
         loop {
-            let entry = match (part(), purpose) {
+            let mut entry = match (part(), purpose) {
                 (Some(part), _) => part,
                 (None, Purpose::Read(needs)) => keys.entry_with(key, needs).await?,
                 (None, Purpose::Change) => keys.entry(key).await?,
                 (None, Purpose::Write) => keys.look_up(key, Needs::AnyRecord).await?.entry,
             };
-            if !entry.has_intent || !self.is_pending() {
+            entry.lacks_turn = self.is_pending();
+            if entry.intent != Some(IntentKind::Batch) || !entry.lacks_turn {
                 return match purpose {
                     Purpose::Read(_) => Ok(entry),
                     Purpose::Change => keys.purge(key, entry).await,
@@ -147,10 +170,11 @@ impl<H: Host> Claim<'_, H> {
     /// Waits for the turn, for at most `resp.wait_max` in all. On a node with a copy it returns after
     /// a moment, even without the turn. The command must then read its key again, and may find that
     /// it has lost.
-    pub(crate) async fn wait(&mut self) -> Result<()> {
+    async fn wait(&mut self) -> Result<()> {
         if matches!(self.state, ClaimState::NotAsked) {
             let keys = self.keys.taking_over_if(self.if_silent == IfSilent::TakeOver);
-            let keys = keys.proceeding_if(self.if_silent != IfSilent::Wait);
+            let mut keys = keys.proceeding_if(self.if_silent != IfSilent::Wait);
+            keys.scope.intent = self.intent;
             let until = Instant::now() + keys.inner.settings.wait_max;
             self.state = ClaimState::Waiting(keys.ask_for_turn(self.key, until));
         }
@@ -172,6 +196,34 @@ impl<H: Host> Claim<'_, H> {
             }
         }
         Ok(())
+    }
+
+    /// True if the command `needs_turn` and lacks it. It has then [waited](Self::wait), and must read
+    /// its key again.
+    pub(crate) async fn waits_if(&mut self, needs_turn: bool) -> Result<bool> {
+        let waits = needs_turn && self.is_pending();
+        if waits {
+            self.wait().await?;
+        }
+        Ok(waits)
+    }
+
+    /// True if a write has taken effect. Otherwise the command has waited, and must start again.
+    pub(crate) async fn is_written(&mut self, attempt: Result<Attempt>) -> Result<bool> {
+        match attempt {
+            Ok(Attempt::Written) => return Ok(true),
+            Ok(Attempt::Conflict) if self.pause >= PAUSE_MAX => {
+                return Err(KeyspaceError::Unavailable);
+            }
+            Ok(Attempt::Conflict) => {
+                sleep(self.pause).await;
+                self.pause *= 2;
+            }
+            // Rule intent-stops-writes (Q9).
+            Err(KeyspaceError::NotReady) if self.is_pending() => self.wait().await?,
+            Err(error) => return Err(error),
+        }
+        Ok(false)
     }
 
     /// The reply of a deletion. Without the turn it fails, because a rival may get the same reply.

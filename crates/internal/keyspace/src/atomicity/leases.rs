@@ -106,7 +106,7 @@ impl<H: Host> Keyspace<H> {
         is_signed.flatten().unwrap_or(lease.has_waited || is_due)
     }
 
-    fn has_lease_expired(&self, lease: &Lease) -> bool {
+    pub(crate) fn has_lease_expired(&self, lease: &Lease) -> bool {
         lease.expiry <= self.host().cluster_time()
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, OptionFuture, join, join_all};
 use protocol::{Ack, Commit, Lifecycle};
 use session::Time;
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
@@ -35,7 +35,7 @@ pub struct Turn<H: Host> {
     queue: OwnedMutexGuard<Queue<H>>,
     script: Keyspace<H>,
     /// It must last until the owners have the edits of the script.
-    pub(crate) intent: Option<Arc<Intent<H>>>,
+    intent: Option<Arc<Intent<H>>>,
 }
 
 /// The queues of this node that are in use.
@@ -74,7 +74,8 @@ impl<H: Host> Keyspace<H> {
     /// is reserved for leases is full, the turn excludes only the scripts of this node: a script must
     /// still be able to release a lock.
     pub(crate) async fn take_turn_until(&self, key: Key<'_>, until: Instant) -> Result<Turn<H>> {
-        let turn = self.wait_for_turn(self.queue_of(key), until, || true).await;
+        let turn =
+            self.wait_for_turn(self.queue_of(key), self.intent_for(key), until, || true).await;
         if turn.is_err() {
             let is_busy = self.has_missed_turn();
             tracing::debug!(is_busy, "a script or transaction has missed the lease of its key");
@@ -93,9 +94,10 @@ impl<H: Host> Keyspace<H> {
     ) -> BoxFuture<'static, Result<Option<Turn<H>>>> {
         let keys = self.clone();
         let queue = self.queue_of(key);
+        let intent = self.intent_for(key);
         let (answer, receiver) = oneshot::channel();
         tokio::spawn(async move {
-            let turn = keys.wait_for_turn(queue, until, || !answer.is_closed()).await;
+            let turn = keys.wait_for_turn(queue, intent, until, || !answer.is_closed()).await;
             // Without a receiver, the turn is dropped here.
             let _ = answer.send(turn);
         });
@@ -131,16 +133,39 @@ impl<H: Host> Keyspace<H> {
         tracing::debug!("a command goes on without the lease of its key");
     }
 
-    // Rules turn-needs-lease (Q1), edits-finish-first (Q4).
+    // Rules turn-needs-lease (Q1), intent-stops-writes (Q9).
     async fn wait_for_turn(
         &self,
         queue: Arc<Mutex<Queue<H>>>,
+        intent: Option<Arc<Intent<H>>>,
         until: Instant,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Turn<H>> {
         let Ok(mut queue) = timeout_at(until, queue.lock_owned()).await else {
             return Err(self.miss_turn());
         };
+        let stored = OptionFuture::from(intent.as_ref().map(|intent| intent.store()));
+        join(self.hold_lease(&mut queue, until, is_wanted), stored).await.0?;
+        let _ = timeout_at(until, Box::pin(self.renew_snapshot(&mut queue))).await;
+        // The client may have given up and repeated the script, which would run twice.
+        if Instant::now() > until {
+            return Err(self.miss_turn());
+        }
+        if let Some(command) = &self.scope.command {
+            command.turns().push(queue.hash.clone());
+            command.deferred().extend(queue.edits.clone());
+        }
+        Ok(Turn { queue, script: self.clone(), intent })
+    }
+
+    /// Keeps the lease of the queue if this script may share it, and otherwise takes the next.
+    // Rule edits-finish-first (Q4).
+    async fn hold_lease(
+        &self,
+        queue: &mut Queue<H>,
+        until: Instant,
+        is_wanted: impl Fn() -> bool,
+    ) -> Result<()> {
         let needs_backups = queue.skips_backups && !self.scope.may_proceed;
         if let Some(lease) = &queue.lease
             && (needs_backups || !self.may_share(lease))
@@ -160,16 +185,7 @@ impl<H: Host> Keyspace<H> {
             let is_wanted = || Instant::now() < until && is_wanted();
             queue.lease = self.wait_for_lease(&queue.hash, queue.skips_backups, is_wanted).await?;
         }
-        let _ = timeout_at(until, Box::pin(self.renew_snapshot(&mut queue))).await;
-        // The client may have given up and repeated the script, which would run twice.
-        if Instant::now() > until {
-            return Err(self.miss_turn());
-        }
-        if let Some(command) = &self.scope.command {
-            command.turns().push(queue.hash.clone());
-            command.deferred().extend(queue.edits.clone());
-        }
-        Ok(Turn { queue, script: self.clone(), intent: None })
+        Ok(())
     }
 
     /// Takes a snapshot if the key is busy. The commands of a quiet key need none, and without one
@@ -208,11 +224,12 @@ impl<H: Host> Keyspace<H> {
 
 impl<H: Host> Turn<H> {
     /// Renews the lease if that is due. Call it before each command. False if another node may have
-    /// the turn by now.
+    /// the turn by now, unless only a failure explains that and the script may proceed without it.
     pub async fn keep(&mut self) -> bool {
         let Queue { keys, lease: Some(lease), .. } = &mut *self.queue else { return true };
+        let may_proceed = self.script.scope.may_proceed && !keys.has_lease_expired(lease);
         if lease.renewed.elapsed() < LEASE_RENEWED_AFTER {
-            return !keys.has_lease_ended(lease.record);
+            return may_proceed || !keys.has_lease_ended(lease.record);
         }
         let began = Instant::now();
         let expiry = keys.now().plus(LEASE_MS);
@@ -230,7 +247,7 @@ impl<H: Host> Turn<H> {
             lease.renewed = began;
             lease.expiry = expiry;
         }
-        is_kept
+        is_kept || may_proceed
     }
 
     /// When the lease expires; `None` if there was no memory for one.
@@ -356,6 +373,20 @@ mod tests {
         assert!(!turn.keep().await);
         turn.finish();
         assert_eq!(here.take_turn_until(KEY, soon()).await.err(), Some(KeyspaceError::NotReady));
+    }
+
+    /// A crash of its first owner can lose such a lease. On a healthy cluster, it can only expire.
+    #[tokio::test]
+    async fn a_transaction_that_may_proceed_outlasts_the_loss_of_its_lease_but_not_its_expiry() {
+        let host = TestHost::new();
+        let [here, there] = [host.keyspace().proceeding_if(true), host.keyspace()];
+        let mut turn = here.take_turn_until(KEY, soon()).await.unwrap();
+        there.end_lease(&turn.queue.hash, turn.queue.lease.as_ref().unwrap(), false);
+        assert!(turn.keep().await);
+        turn.queue.lease.as_mut().unwrap().renewed -= LEASE_RENEWED_AFTER;
+        assert!(turn.keep().await);
+        host.advance_clock(Duration::from_millis(LEASE_MS));
+        assert!(!turn.keep().await);
     }
 
     #[tokio::test]

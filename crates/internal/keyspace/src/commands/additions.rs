@@ -18,7 +18,6 @@ use crate::layout::record::{VALUE, field_register, read_field, write_field};
 use crate::limits::ADDITION_LOCKS;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::Restarts;
 use crate::scope::command::TurnPolicy;
 use crate::types::{Condition, Expiry, Key, Kind};
 
@@ -84,15 +83,12 @@ impl<H: Host> Keyspace<H> {
         amount: Amount,
     ) -> Result<Number> {
         let until = Instant::now() + self.inner.settings.wait_max;
-        let mut claim = self.claim(key, IfSilent::TakeOver);
-        while claim.is_pending() {
-            claim.wait().await?;
-        }
+        let mut claim = self.claim(key, IfSilent::TakeOver).with_intent();
+        while claim.waits_if(true).await? {}
 
         let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
         let locked = timeout_at(until, self.inner.additions[lock].lock()).await;
         let _guard = locked.map_err(|_| self.miss_turn())?;
-        let mut restarts = Restarts::new();
         loop {
             let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
             let Ok(lookup) = found else { return Err(KeyspaceError::NotReady) };
@@ -106,13 +102,13 @@ impl<H: Host> Keyspace<H> {
             if entry.is_write_blocked {
                 return Ok(sum);
             }
-            match self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await {
-                Ok(Attempt::Written) => return Ok(sum),
-                Ok(Attempt::Conflict) => restarts.pause().await?,
-                Err(KeyspaceError::Overflow) => {
-                    return Box::pin(self.write_sum(key, field, sum)).await.map(|()| sum);
-                }
-                Err(error) => return Err(error),
+            let attempt =
+                self.add_to_counters(key, &entry, field, value.is_some(), amount.number()).await;
+            if attempt == Err(KeyspaceError::Overflow) {
+                return Box::pin(self.write_sum(key, field, sum)).await.map(|()| sum);
+            }
+            if claim.is_written(attempt).await? {
+                return Ok(sum);
             }
         }
     }

@@ -14,7 +14,6 @@ use crate::layout::record::{NEVER, Record, field_register, read_field, write_fie
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::meaning::entry::{Entry, Registers};
 use crate::records::reading::Needs;
-use crate::records::writing::Restarts;
 use crate::types::{Key, Kind};
 
 /// What a register takes in a record, besides its name and its content.
@@ -70,18 +69,16 @@ impl<H: Host> Keyspace<H> {
         let edits: Vec<Edit> =
             last.iter().map(|(field, value)| write_field(field, value)).collect();
         let mut claim = self.claim(key, IfSilent::Proceed);
-        let mut restarts = Restarts::new();
         loop {
             let entry = claim.entry(Purpose::Write).await?;
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
             self.check_growth(&entry, &registers, &edits)?;
             if entry.is_write_blocked
-                || self.write_fields(key, entry, &edits).await? == Attempt::Written
+                || claim.is_written(self.write_fields(key, entry, &edits).await).await?
             {
                 return Ok(new);
             }
-            restarts.pause().await?;
         }
     }
 
@@ -166,15 +163,14 @@ impl<H: Host> Keyspace<H> {
 
     /// Removes fields, and returns how many existed.
     pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
-        let mut claim = self.claim(key, IfSilent::TakeOver).deleting();
+        let mut claim = self.claim(key, IfSilent::TakeOver).with_intent().deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let mut left = entry.registers()?;
             let names = fields.iter().map(|field| field_register(field));
             let removed: Vec<AttributeName> =
                 names.filter(|it| left.remove(it).is_some()).collect();
-            if !removed.is_empty() && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(!removed.is_empty()).await? {
                 continue;
             }
             let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());

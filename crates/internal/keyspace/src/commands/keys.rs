@@ -1,6 +1,6 @@
 //! Commands for keys of any kind: scanning, expiry, deletion and renaming.
 
-use futures_util::future::{join, try_join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use session::{Slot, VersionVector};
 
 use crate::Keyspace;
@@ -10,11 +10,11 @@ use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
 use crate::host::sessions::{DELETED, DISCARDED, RENAMED, RecordId};
 use crate::layout::record::{self, NEVER, Record, Role};
-use crate::limits::{COMMIT_TIMEOUT, FINAL_MS, SCAN_SLOTS_MAX};
+use crate::limits::{COMMIT_TIMEOUT, ENDS_AT_ONCE, FINAL_MS, SCAN_SLOTS_MAX};
 use crate::meaning::copy::copy;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::{NewRecord, Restarts};
+use crate::records::writing::NewRecord;
 use crate::types::{Condition, ExpireIf, Expiry, Key, Kind, ScanPage, Ttl};
 
 /// Whether a deleted key has the marker that blocks writes to it.
@@ -70,8 +70,7 @@ impl<H: Host> Keyspace<H> {
         let mut claim = self.claim(key, IfSilent::TakeOver).deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
-            if entry.exists() && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(entry.exists()).await? {
                 continue;
             }
             self.remove(key, &entry).await?;
@@ -87,7 +86,10 @@ impl<H: Host> Keyspace<H> {
         if expiry.resolve(NEVER, now, self.host()) <= now {
             claim = claim.deleting();
         }
-        let mut restarts = Restarts::new();
+        let has_condition = only != ExpireIf::default();
+        if has_condition {
+            claim = claim.with_intent();
+        }
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let before = self.expiry_of(key, &entry);
@@ -99,8 +101,7 @@ impl<H: Host> Keyspace<H> {
             if !entry.exists() || is_refused {
                 return claim.reply(false);
             }
-            let excludes_rivals =
-                only.nx || only.gt || only.lt || after == NEVER || after <= entry.now;
+            let excludes_rivals = has_condition || after == NEVER || after <= entry.now;
             let is_provisional = before == NEVER;
             if is_provisional
                 && !excludes_rivals
@@ -110,14 +111,12 @@ impl<H: Host> Keyspace<H> {
                 self.forget_provisional(key)?;
                 return Ok(true);
             }
-            if excludes_rivals && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(excludes_rivals).await? {
                 continue;
             }
-            if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
+            if claim.is_written(self.write_expiry(key, &entry, expiry).await).await? {
                 return claim.reply(true);
             }
-            restarts.pause().await?;
         }
     }
 
@@ -127,15 +126,13 @@ impl<H: Host> Keyspace<H> {
     pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
         let target = Key { name: target, ..key };
         let mut claim = self.claim(key, IfSilent::TakeOver);
-        let mut restarts = Restarts::new();
         loop {
             let source = claim.entry(Purpose::Change).await?;
             let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
             if target.name == key.name {
                 return Ok(condition != Condition::IfAbsent);
             }
-            if claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(true).await? {
                 continue;
             }
             let replaced = self.entry_to_write(target).await?;
@@ -169,10 +166,13 @@ impl<H: Host> Keyspace<H> {
                 }
             }
             let newest = &source.live[0];
-            if self.end(newest.id, newest.data.version.clone(), RENAMED).await? == Attempt::Written
-            {
+            // The marker shares the round trip of the end, and leaves behind it. If a rival has
+            // renamed or deleted the key, the name needs a marker too.
+            let ending = self.end(newest.id, newest.data.version.clone(), RENAMED);
+            let (ended, marker) = join(ending, self.block_writes(key, &source)).await;
+            if ended? == Attempt::Written {
                 self.expect_expiry(key, NEVER);
-                self.block_writes(key, &source).await?;
+                marker?;
                 self.end_all(&source.live[1..], DISCARDED).await?;
                 self.end_all(&replaced.live, DISCARDED).await?;
                 self.end_unrestored(key, &source).await?;
@@ -180,7 +180,7 @@ impl<H: Host> Keyspace<H> {
             }
             // The copy must not outlive a logout.
             self.end_copy(created).await?;
-            restarts.pause().await?;
+            claim.is_written(Ok(Attempt::Conflict)).await?;
         }
     }
 
@@ -219,9 +219,13 @@ impl<H: Host> Keyspace<H> {
         self.expect_expiry(key, NEVER);
         // The marker leaves first, and shares the round trip of the ends. It also hides the record
         // of a write that slips in between.
-        let (marker, ended) =
-            join(self.block_writes(key, entry), self.end_all(&entry.live, DELETED)).await;
-        ended?;
+        // Records that were created at once end together, so that no read finds only one of them.
+        let (newest, older) = entry.live.split_at(entry.live.len().min(ENDS_AT_ONCE));
+        let ends =
+            join_all(newest.iter().map(|it| self.end(it.id, it.data.version.clone(), DELETED)));
+        let (marker, ended) = join(self.block_writes(key, entry), ends).await;
+        ended.into_iter().collect::<Result<Vec<_>>>()?;
+        self.end_all(older, DELETED).await?;
         if marker? == Marker::NoRoom {
             self.block_writes(key, entry).await?;
         }

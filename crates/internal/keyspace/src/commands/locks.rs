@@ -4,10 +4,8 @@ use crate::Keyspace;
 use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::Result;
 use crate::host::Host;
-use crate::host::outcomes::Attempt;
 use crate::host::sessions::RecordId;
 use crate::records::reading::Needs;
-use crate::records::writing::Restarts;
 use crate::types::{Expiry, Key};
 
 impl<H: Host> Keyspace<H> {
@@ -27,16 +25,14 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
     ) -> Result<bool> {
         let mut claim = self.claim(key, IfSilent::Proceed);
-        let mut restarts = Restarts::new();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             if !entry.live.iter().any(|record| record.id == id) {
                 return Ok(false);
             }
-            if self.write_expiry(key, &entry, expiry).await? == Attempt::Written {
+            if claim.is_written(self.write_expiry(key, &entry, expiry).await).await? {
                 return Ok(true);
             }
-            restarts.pause().await?;
         }
     }
 }

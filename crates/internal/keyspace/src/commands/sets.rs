@@ -6,11 +6,9 @@ use crate::Keyspace;
 use crate::atomicity::claims::{IfSilent, Purpose};
 use crate::error::Result;
 use crate::host::Host;
-use crate::host::outcomes::Attempt;
 use crate::layout::record;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::Restarts;
 use crate::types::{Key, Kind};
 
 impl<H: Host> Keyspace<H> {
@@ -34,13 +32,11 @@ impl<H: Host> Keyspace<H> {
     pub async fn add_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let added: BTreeSet<&[u8]> = members.iter().copied().collect();
         let mut claim = self.claim_members(key);
-        let mut restarts = Restarts::new();
         let part = || self.part_with_members(key, &added);
         loop {
             let entry = claim.part_or_entry(Purpose::Write, part).await?;
             let new = added.len() - count_held(&entry, &added)?;
-            if new > 0 && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(new > 0).await? {
                 continue;
             }
             // A member that only an old record has is added again, so that it outlives that record.
@@ -53,12 +49,12 @@ impl<H: Host> Keyspace<H> {
             let missing = Vec::from_iter(missing);
             self.check_room(&entry, &missing)?;
             if entry.is_write_blocked
-                || self.insert_elements((key, Kind::Set), &entry, &missing).await?
-                    == Attempt::Written
+                || claim
+                    .is_written(self.insert_elements((key, Kind::Set), &entry, &missing).await)
+                    .await?
             {
                 return Ok(new);
             }
-            restarts.pause().await?;
         }
     }
 
@@ -70,8 +66,7 @@ impl<H: Host> Keyspace<H> {
         loop {
             let entry = claim.part_or_entry(Purpose::Change, part).await?;
             let count = count_held(&entry, &removed)?;
-            if count > 0 && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(count > 0).await? {
                 continue;
             }
             self.remove_elements(key, &entry, |member| removed.contains(member)).await?;

@@ -19,7 +19,6 @@ use crate::layout::elements::{Scores, join, split};
 use crate::layout::record::{self, MEMBERS};
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
-use crate::records::writing::Restarts;
 use crate::types::{Condition, Key, Kind};
 
 /// When a member gets a score.
@@ -97,10 +96,12 @@ impl<H: Host> Keyspace<H> {
             true => self.claim(key, IfSilent::Wait),
             false => self.claim_members(key),
         };
+        if only != ScoreIf::ALWAYS {
+            claim = claim.with_intent();
+        }
         let purpose =
             if only.member == Condition::IfPresent { Purpose::Change } else { Purpose::Write };
         let part = || self.part_with_members(key, &named);
-        let mut restarts = Restarts::new();
         loop {
             let entry = claim.part_or_entry(purpose, part).await?;
             let held = scores_of(&entry, |member| named.contains(member))?;
@@ -117,34 +118,22 @@ impl<H: Host> Keyspace<H> {
             // At each request, stores give its session a new score in one sorted set. They must not
             // wait for each other there.
             let is_plain = only == ScoreIf::ALWAYS && counts.added == 0;
-            if !is_plain && !written.is_empty() && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(!is_plain && !written.is_empty()).await? {
                 continue;
             }
             if entry.is_write_blocked
-                || self.write_scores(key, &entry, written).await? == Attempt::Written
+                || claim.is_written(self.write_scores(key, &entry, written).await).await?
             {
                 return Ok(counts);
             }
-            restarts.pause().await?;
         }
     }
 
     /// Removes members, and returns how many existed.
     pub async fn remove_scores(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let named: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim_members(key).deleting();
         let part = || self.part_with_members(key, &named);
-        loop {
-            let entry = claim.part_or_entry(Purpose::Change, part).await?;
-            let removed = scores_of(&entry, |member| named.contains(member))?;
-            if !removed.is_empty() && claim.is_pending() {
-                claim.wait().await?;
-                continue;
-            }
-            let count = self.remove_scored(key, &entry, &removed).await?;
-            return claim.reply(count);
-        }
+        self.remove_scored(key, part, |entry| scores_of(entry, |it| named.contains(it))).await
     }
 
     /// Removes the members whose score is in this range, and returns their number.
@@ -154,28 +143,26 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<usize> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let mut claim = self.claim_members(key).deleting();
         let part = || self.part_with_scores(key, range);
-        loop {
-            let entry = claim.part_or_entry(Purpose::Change, part).await?;
-            let removed = scores_in_range(&entry, range)?;
-            if !removed.is_empty() && claim.is_pending() {
-                claim.wait().await?;
-                continue;
-            }
-            let count = self.remove_scored(key, &entry, &removed).await?;
-            return claim.reply(count);
-        }
+        self.remove_scored(key, part, |entry| scores_in_range(entry, range)).await
     }
 
+    /// Removes the members that `select` finds.
     async fn remove_scored(
         &self,
         key: Key<'_>,
-        entry: &Entry,
-        removed: &BTreeMap<&[u8], f64>,
+        part: impl Fn() -> Option<Entry>,
+        select: impl Fn(&Entry) -> Result<BTreeMap<&[u8], f64>>,
     ) -> Result<usize> {
-        self.remove_elements(key, entry, |element| removed.contains_key(split(element).0)).await?;
-        Ok(removed.len())
+        let mut claim = self.claim_members(key).deleting();
+        loop {
+            let entry = claim.part_or_entry(Purpose::Change, &part).await?;
+            let removed = select(&entry)?;
+            if !claim.waits_if(!removed.is_empty()).await? {
+                self.remove_elements(key, &entry, |it| removed.contains_key(split(it).0)).await?;
+                return claim.reply(removed.len());
+            }
+        }
     }
 
     /// Writes scores. A member that exists stays in its record, so that no read misses it.
@@ -201,12 +188,12 @@ impl<H: Host> Keyspace<H> {
         let new: Vec<&[u8]> = new.iter().map(Vec::as_slice).collect();
         self.check_room(entry, &new)?;
         for (record, replacements) in changes {
-            for part in replacements.chunks(EDITS_MAX / 2) {
+            for part in replacements.chunks(EDITS_MAX / 2 - 1) {
                 // Removals come first: one of them may name an element that is inserted again.
                 let removals = part.iter().map(|it| Edit::RemoveElement(MEMBERS, it.0.into()));
                 let inserted = part.iter().filter_map(|it| it.1.as_deref());
                 let insertions = inserted.map(|element| Edit::Insert(MEMBERS, element.into()));
-                let edits = removals.chain(insertions).collect();
+                let edits = entry.guard(removals.chain(insertions).collect())?;
                 if self.edit(record, edits).await? == Attempt::Conflict {
                     return Ok(Attempt::Conflict);
                 }

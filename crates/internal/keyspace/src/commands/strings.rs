@@ -5,16 +5,19 @@ use session::{Edit, Time};
 
 use crate::Keyspace;
 use crate::atomicity::claims::{IfSilent, Purpose};
-use crate::error::Result;
+use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
 use crate::host::sessions::{DISCARDED, KeyHash, RecordData, RecordId};
 use crate::layout::counters::{self, Counters};
-use crate::layout::record::{self, NEVER, PREDECESSOR, Record, Role, VALUE};
+use crate::layout::record::{
+    self, IntentKind, NEVER, PREDECESSOR, Record, Role, UNLESS_INTENT, VALUE,
+};
 use crate::meaning::entry::Entry;
 use crate::records::access::LocalRecords;
 use crate::records::reading::Needs;
-use crate::records::writing::{NewRecord, Restarts, editing};
+use crate::records::writing::{NewRecord, editing};
+use crate::scope::command::TurnPolicy;
 use crate::types::{Condition, Expiry, Key, Kind, SetOutcome};
 
 const STRING: Role = Role::Data(Kind::String);
@@ -31,7 +34,7 @@ enum LocalString<'a> {
 
 impl<'a> LocalString<'a> {
     fn of(key: Key<'_>, local: &'a LocalRecords<'_>) -> Self {
-        if local.intents().next().is_some() {
+        if local.intents().any(|(kind, _)| kind == IntentKind::Batch) {
             return Self::Unknown;
         }
         let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
@@ -79,13 +82,16 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
+        let expiry = self.scope.expiry.unwrap_or(expiry);
         if condition != Condition::IfAbsent
             && self.scope.provisional.is_none()
             && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
-            && self.commit_edits(commit).await? == Attempt::Written
         {
-            return Ok(true);
+            match self.commit_edits(commit).await {
+                Ok(Attempt::Conflict) | Err(KeyspaceError::NotReady) => {}
+                attempt => return attempt.map(|_| true),
+            }
         }
         Box::pin(self.set_by_entry(key, value, expiry, condition)).await
     }
@@ -103,7 +109,9 @@ impl<H: Host> Keyspace<H> {
         let time = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < time && record.is_fresh(now);
         let is_usual = lives_on && !record.has_provisional_expiry();
-        is_usual.then(|| editing(&record, string_edits(&record, value, expiry, time, now)))
+        let mut edits = is_usual.then(|| string_edits(&record, value, expiry, time, now))?;
+        edits.extend((self.scope.turns == TurnPolicy::EachCommand).then_some(UNLESS_INTENT));
+        Some(editing(&record, edits))
     }
 
     async fn set_by_entry(
@@ -118,7 +126,6 @@ impl<H: Host> Keyspace<H> {
             self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
         }
         let mut claim = self.claim(key, IfSilent::Proceed);
-        let mut restarts = Restarts::new();
         loop {
             let entry = match condition {
                 Condition::Always | Condition::IfAbsent => claim.entry(Purpose::Write).await?,
@@ -127,10 +134,12 @@ impl<H: Host> Keyspace<H> {
             if !condition.holds(&entry) {
                 return Ok(false);
             }
-            match self.replace(key, &entry, value, expiry, condition).await? {
-                Attempt::Written => return Ok(true),
-                Attempt::Conflict if condition == Condition::IfAbsent => return Ok(false),
-                Attempt::Conflict => restarts.pause().await?,
+            let attempt = self.replace(key, &entry, value, expiry, condition).await;
+            if attempt == Ok(Attempt::Conflict) && condition == Condition::IfAbsent {
+                return Ok(false);
+            }
+            if claim.is_written(attempt).await? {
+                return Ok(true);
             }
         }
     }
@@ -143,55 +152,52 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<SetOutcome> {
-        let mut claim = self.claim(key, IfSilent::Wait);
-        let mut restarts = Restarts::new();
+        let mut claim = self.claim(key, IfSilent::Wait).with_intent();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let previous = entry.string()?.map(<[u8]>::to_vec);
             let is_written = condition.holds(&entry);
             // The creation of a key that must be absent is exclusive by itself.
-            if is_written && condition != Condition::IfAbsent && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(is_written && condition != Condition::IfAbsent).await? {
                 continue;
             }
             if !is_written
-                || self.replace(key, &entry, value, expiry, condition).await? == Attempt::Written
+                || claim
+                    .is_written(self.replace(key, &entry, value, expiry, condition).await)
+                    .await?
             {
                 return Ok(SetOutcome { is_written, previous });
             }
-            restarts.pause().await?;
         }
     }
 
     /// Returns a string, and changes its expiry.
     pub async fn get_and_expire(&self, key: Key<'_>, expiry: Expiry) -> Result<Option<Vec<u8>>> {
+        let expiry = self.scope.expiry.unwrap_or(expiry);
         let now = self.now();
         if expiry.resolve(NEVER, now, self.host()) <= now {
             return Box::pin(self.get_and_delete(key)).await;
         }
         let mut claim = self.claim(key, IfSilent::Proceed);
-        let mut restarts = Restarts::new();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let Some(value) = entry.string()? else { return Ok(None) };
             if expiry == Expiry::Keep
-                || self.write_expiry(key, &entry, expiry).await? == Attempt::Written
+                || claim.is_written(self.write_expiry(key, &entry, expiry).await).await?
             {
                 return Ok(Some(value.to_vec()));
             }
-            restarts.pause().await?;
         }
     }
 
     /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
     /// with `KeyspaceError::Unavailable`: a one-time code must not reach two clients.
     pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        let mut claim = self.claim(key, IfSilent::Wait).deleting();
+        let mut claim = self.claim(key, IfSilent::Wait).with_intent().deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let value = entry.string()?.map(<[u8]>::to_vec);
-            if value.is_some() && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(value.is_some()).await? {
                 continue;
             }
             self.remove(key, &entry).await?;
@@ -201,25 +207,26 @@ impl<H: Host> Keyspace<H> {
 
     /// Appends to a string and returns its new length.
     pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
-        let mut claim = self.claim(key, IfSilent::Wait);
-        let mut restarts = Restarts::new();
+        let mut claim = self.claim(key, IfSilent::Wait).with_intent();
         loop {
             let entry = claim.entry(Purpose::Write).await?;
             let whole = [entry.string()?.unwrap_or_default(), value].concat();
             // Spring Session appends nothing, to create a key.
-            if !value.is_empty() && claim.is_pending() {
-                claim.wait().await?;
+            if claim.waits_if(!value.is_empty()).await? {
                 continue;
             }
             let condition = if entry.exists() { Condition::IfPresent } else { Condition::Always };
-            let is_unchanged = value.is_empty() && entry.exists();
-            if is_unchanged
-                || self.replace(key, &entry, &whole, Expiry::Keep, condition).await?
-                    == Attempt::Written
-            {
+            let attempt = if !value.is_empty() {
+                self.replace(key, &entry, &whole, Expiry::Keep, condition).await
+            } else if entry.exists() || entry.is_write_blocked {
+                Ok(Attempt::Written)
+            } else {
+                // The new string gets no value, so a concurrent `SET` wins.
+                self.add((key, Kind::String), &entry, None, Vec::new()).await
+            };
+            if claim.is_written(attempt).await? {
                 return Ok(whole.len());
             }
-            restarts.pause().await?;
         }
     }
 
@@ -255,7 +262,7 @@ impl<H: Host> Keyspace<H> {
                     false => string_edits(record, value, expiry, time, entry.now),
                 };
                 edits.extend(Counters::of([record]).clear(&VALUE));
-                if self.edit(record, edits).await? == Attempt::Conflict {
+                if self.edit(record, entry.guard(edits)?).await? == Attempt::Conflict {
                     return Ok(Attempt::Conflict);
                 }
             }
@@ -263,7 +270,8 @@ impl<H: Host> Keyspace<H> {
                 let mut content = vec![Edit::SetRegister(VALUE, value.into())];
                 let predecessor = newest.map(|it| it.id.0.as_slice().into());
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
-                let new = NewRecord { key, role: STRING, expiry: time, content };
+                let new =
+                    NewRecord { key, role: STRING, expiry: time, content: entry.guard(content)? };
                 if condition == Condition::IfAbsent {
                     return match Box::pin(self.create_sole(new, entry)).await? {
                         Creation::Done(..) => Ok(Attempt::Written),

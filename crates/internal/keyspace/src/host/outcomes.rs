@@ -40,6 +40,8 @@ pub(crate) fn refusal(error: &EditError) -> KeyspaceError {
             "the hash has too many fields for a session: the limit is about {max}"
         )),
         EditError::Overflow(_) => KeyspaceError::Overflow,
-        EditError::Kind { .. } | EditError::Changed(_) => KeyspaceError::WrongType,
+        EditError::Kind { .. } => KeyspaceError::WrongType,
+        // Rule intent-stops-writes (Q9).
+        EditError::Changed(_) => KeyspaceError::NotReady,
     }
 }

@@ -18,8 +18,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use protocol::{Ack, Commit, Lifecycle};
 use session::{
-    EndReason, Incarnation, RECORD_USER_PREFIX, Session, SessionId, SessionKey, Slot, Time,
-    UserName, VersionVector,
+    EndReason, RECORD_USER_PREFIX, Session, SessionId, SessionKey, Slot, Time, UserName,
+    VersionVector,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -42,10 +42,6 @@ pub(crate) const DISCARDED: EndReason = EndReason::Forced;
 pub(crate) const EXPIRED: EndReason = EndReason::Expired;
 
 const USER_PREFIX: &[u8] = RECORD_USER_PREFIX.as_bytes();
-
-/// What follows [`USER_PREFIX`] in the user of every intent. The user of its key would not do,
-/// because a sole record must be the only session of that user.
-const INTENT_USER: &str = "intent";
 
 /// Bytes of the hash in a user name. The name then has 23 characters, and needs no allocation.
 const USER_HASH_BYTES: usize = 15;
@@ -93,16 +89,6 @@ impl KeyHash {
             level: Ack::All,
         }
     }
-}
-
-pub(crate) fn intent_user() -> UserName {
-    UserName::new(format!("{RECORD_USER_PREFIX}{INTENT_USER}")).expect("it is short")
-}
-
-/// The process that has created this session, if it is an intent.
-pub(crate) fn creator_of_intent(data: &RecordData) -> Option<Incarnation> {
-    let user = data.header.user.as_ref()?.as_str().strip_prefix(RECORD_USER_PREFIX)?;
-    (user == INTENT_USER).then_some(data.header.created.incarnation)
 }
 
 pub(crate) const fn record_ids_of_slot(slot: u16) -> RangeInclusive<RecordId> {

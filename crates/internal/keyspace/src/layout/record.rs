@@ -4,6 +4,7 @@
 //! replica.namespace   "resp." and the database, which no application can name
 //! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier;
 //!                     if a script has yet to replace the present one, both with a mark between them
+//! replica.intent      in an intent: what it stands for
 //! k                   its kind · the name
 //! v                   a string
 //! p                   the id of the record whose content it continues
@@ -15,9 +16,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY};
+use session::reserved::{DELETION_MARKER, EXPIRES_AT, INTENT, NAMESPACE, RECORD_IDENTITY, SOLE};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Time, Timestamp,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Incarnation, Time,
+    Timestamp,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -70,6 +72,27 @@ impl Role {
             Self::Marker => DELETION_MARKER,
         }
     }
+}
+
+/// What an [intent](crate::records::intents) stands for. A greater kind holds up more commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum IntentKind {
+    /// Its process is silent, so it holds up nothing. This kind is never stored.
+    Abandoned = 0,
+    /// A single command that reads and writes. Plain writes wait for it.
+    Command = 1,
+    /// A script or transaction. Reads wait too.
+    Batch = 2,
+}
+
+/// The last edit of a plain write. It changes nothing, but fails while the key has an intent.
+pub(crate) const UNLESS_INTENT: Edit = Edit::Remove(AttributeName::from_static(INTENT));
+
+/// The kind and the process of an intent; `None` for any other record.
+pub(crate) fn intent(data: &RecordData) -> Option<(IntentKind, Incarnation)> {
+    let is_batch = data.attributes.register(INTENT)? == [IntentKind::Batch as u8];
+    let kind = if is_batch { IntentKind::Batch } else { IntentKind::Command };
+    Some((kind, data.header.created.incarnation))
 }
 
 impl<'a> Key<'a> {
@@ -293,6 +316,13 @@ impl Record {
     /// When this register was last written.
     pub(crate) fn stamp_of(&self, register: &AttributeName) -> Option<Timestamp> {
         self.data.attribute(register)?.since
+    }
+
+    /// Orders the strings of a key. `SET NX` has found no other string, so it counts as earlier than
+    /// any plain write.
+    pub(crate) fn string_rank(&self) -> (bool, Option<Timestamp>) {
+        let written = self.stamp_of(&VALUE);
+        (written > self.stamp_of(&AttributeName::from_static(SOLE)), written)
     }
 
     /// The edit that sets the expiry of the record; `None` if the record has no expiry and is to

@@ -37,7 +37,7 @@ use session::{AttributeName, Edit, Time};
 
 use crate::error::{KeyspaceError, Result};
 use crate::layout::counters::{self, Counters};
-use crate::layout::record::{self, NEVER, Record, Role, VALUE};
+use crate::layout::record::{self, IntentKind, NEVER, Record, Role, UNLESS_INTENT, VALUE};
 use crate::limits::{CREATED_TOGETHER_MS, EMPTY_REUSED_MS};
 use crate::types::Kind;
 
@@ -63,8 +63,10 @@ pub(crate) struct Entry {
     pub(crate) is_write_blocked: bool,
     /// True if the key has expired, and its records have yet to be ended.
     pub(crate) has_expired: bool,
-    /// True if a script or transaction may be between two of its writes to the key.
-    pub(crate) has_intent: bool,
+    /// The greatest kind among the intents of the key.
+    pub(crate) intent: Option<IntentKind>,
+    /// True if the command has not waited for its turn, so that any write is a plain write.
+    pub(crate) lacks_turn: bool,
     /// The cluster time of this state.
     pub(crate) now: Time,
     /// The size of the live records that are missing here, because the command reads only a part of a
@@ -143,6 +145,18 @@ impl Entry {
 
     pub(crate) const fn exists(&self) -> bool {
         !self.live.is_empty()
+    }
+
+    /// The edits of a write that relies on this state. A plain write fails with
+    /// [`KeyspaceError::NotReady`] if it meets an intent, here or on the owner that executes it.
+    // Rule intent-stops-writes (Q9).
+    pub(crate) fn guard(&self, mut edits: Vec<Edit>) -> Result<Vec<Edit>> {
+        match (self.lacks_turn, self.intent) {
+            (false, _) | (true, Some(IntentKind::Abandoned)) => {}
+            (true, None) => edits.push(UNLESS_INTENT),
+            (true, Some(_)) => return Err(KeyspaceError::NotReady),
+        }
+        Ok(edits)
     }
 
     /// The size of all live records, read or not.
@@ -237,7 +251,7 @@ impl Entry {
 /// written. If there are only such records, it returns the last one in `records`.
 fn latest_string(records: &[Record]) -> Option<&Record> {
     let strings = records.iter().filter(|it| it.role == Role::Data(Kind::String));
-    strings.max_by(|a, b| a.stamp_of(&VALUE).cmp(&b.stamp_of(&VALUE)))
+    strings.max_by_key(|it| it.string_rank())
 }
 
 /// The hash record that expires last, among those with fields and an expiry.

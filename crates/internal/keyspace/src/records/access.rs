@@ -15,11 +15,9 @@ use crate::Keyspace;
 use crate::count;
 use crate::error::{KeyspaceError, Result};
 use crate::host::outcomes::{Attempt, Creation, adds, refusal};
-use crate::host::sessions::{
-    DELETED, KeyHash, RecordData, RecordId, creator_of_intent, record_ids_of_slot,
-};
+use crate::host::sessions::{DELETED, KeyHash, RecordData, RecordId, record_ids_of_slot};
 use crate::host::{Host, NewSession};
-use crate::layout::record::{self, Record};
+use crate::layout::record::{self, IntentKind, Record};
 use crate::types::Key;
 
 /// The records that a read has found. `may_lack` is true if a process outside of the cluster may
@@ -27,8 +25,8 @@ use crate::types::Key;
 pub(crate) struct FoundRecords {
     pub(crate) records: Vec<Record>,
     pub(crate) may_lack: bool,
-    /// The processes that have an [intent](crate::records::intents) beside the records.
-    pub(crate) intents: Vec<Incarnation>,
+    /// The [intents](crate::records::intents) beside the records.
+    pub(crate) intents: Vec<(IntentKind, Incarnation)>,
     /// When this node has read its own records, or has asked others for them.
     pub(crate) asked: Time,
 }
@@ -48,10 +46,10 @@ impl LocalRecords<'_> {
         sessions.filter(|(_, it)| self.user.is_none() || it.header.user.as_ref() == self.user)
     }
 
-    /// The processes that have an [intent](crate::records::intents) beside the records.
-    pub(crate) fn intents(&self) -> impl Iterator<Item = Incarnation> {
+    /// The [intents](crate::records::intents) beside the records.
+    pub(crate) fn intents(&self) -> impl Iterator<Item = (IntentKind, Incarnation)> {
         let sessions = self.copies.store().sessions_in(self.ids.clone());
-        sessions.filter_map(|(_, data)| creator_of_intent(data))
+        sessions.filter_map(|(_, data)| record::intent(data))
     }
 
     pub(crate) fn get(&self, id: RecordId) -> Option<&RecordData> {
@@ -177,7 +175,7 @@ impl<H: Host> Keyspace<H> {
                     OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
                 }
             }
-            found.intents.extend(sessions.iter().filter_map(|(_, it)| creator_of_intent(it)));
+            found.intents.extend(sessions.iter().filter_map(|(_, it)| record::intent(it)));
             found.records.extend(sessions.into_iter().filter_map(|(id, it)| Record::new(id, it)));
             found.may_lack |= may_lack;
             let Some(next) = next else { return Ok(found) };

@@ -110,7 +110,7 @@ impl<H: Host> Keyspace<H> {
         if !entry.exists() {
             return None;
         }
-        entry.has_intent = self.heeds_any_intent(&intents);
+        entry.intent = self.greatest_intent(&intents);
         self.note_read(&entry);
         Some(entry)
     }

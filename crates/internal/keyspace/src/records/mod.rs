@@ -5,7 +5,7 @@
 //!
 //! - `access`: single calls to the host, and what their outcomes mean.
 //! - `reading` and `writing`: the steps of all commands, with their waits and retries.
-//! - `intents`: shows other commands that a script or transaction uses a key.
+//! - `intents`: keeps the commands that take no turn away from a key.
 //! - `large_sets`: finds the few records that matter among hundreds.
 //! - `own_writes`: lets a script or transaction read what it has written.
 //! - `snapshots`: serves a busy key on a node without a copy.

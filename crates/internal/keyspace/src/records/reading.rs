@@ -159,7 +159,7 @@ impl<H: Host> Keyspace<H> {
         let is_certain = found.is_enough(needs);
         let time = found.time_to_judge(self.now());
         let mut entry = Entry::new(found.records, time);
-        entry.has_intent = self.heeds_any_intent(&found.intents);
+        entry.intent = self.greatest_intent(&found.intents);
         self.expect_expiry_of(key, &entry);
         Ok(Lookup { entry, is_certain })
     }

@@ -22,7 +22,7 @@ use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Deferred, refusal};
 use crate::host::sessions::{KeyHash, RecordId};
-use crate::layout::record::Record;
+use crate::layout::record::{Record, UNLESS_INTENT};
 use crate::layout::snapshot::{Draft, SharedSnapshot, Snapshot};
 use crate::limits::{FULL_REMEMBERED_FOR, GROUP_DELAY_DIVISOR};
 use crate::meaning::entry::Entry;
@@ -103,8 +103,8 @@ impl<H: Host> Keyspace<H> {
                 records.push(Record { snapshot: Some(shared.clone()), ..draft.record.clone() });
             }
             let mut entry = Entry::new(records, self.now());
-            // This node has the lease, so only its own scripts can be running.
-            entry.has_intent = self.inner.intents.lock().contains_key(&KeyHash::of(key));
+            // This node has the lease, so only its own commands can be running.
+            entry.intent = self.own_intent(key);
             // The command would end an expired record, which another node may have prolonged.
             if entry.dead.is_empty() {
                 // An owner may yet refuse what the command reads here.
@@ -144,7 +144,7 @@ impl<H: Host> Keyspace<H> {
                     tokio::spawn(commit).map(|it| it.unwrap_or(Err(KeyspaceError::Unavailable)));
                 draft.last = Some(task.boxed().shared());
             }
-            draft.unsent.extend(edits);
+            draft.unsent.extend(edits.into_iter().filter(|edit| *edit != UNLESS_INTENT));
             command.deferred().extend(draft.last.clone());
             return Ok(Attempt::Written);
         }

@@ -14,7 +14,7 @@ use crate::WeakKeyspace;
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::sessions::{EXPIRED, RecordData};
-use crate::layout::record::{self, Record};
+use crate::layout::record::{self, IntentKind, Record};
 use crate::limits::{
     EMPTY_REUSED_MS, LEASE_RENEWED_AFTER, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS,
     THOROUGH_SWEEP_EVERY,
@@ -96,7 +96,7 @@ impl<H: Host> Keyspace<H> {
         let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
         // Rule unknown-is-not-absent (V16): the majority may have prolonged the key, and an end
         // from here would win over that. So may a script whose clock has stopped.
-        if !is_certain || entry.has_intent {
+        if !is_certain || entry.intent > Some(IntentKind::Abandoned) {
             return Ok(());
         }
         let mut entry = self.purge(key, entry).await?;

@@ -15,32 +15,14 @@ use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation, adds};
 use crate::host::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
-use crate::layout::record::{LEASE_PREFIX, Record, Role};
+use crate::layout::record::{LEASE_PREFIX, NEVER, Record, Role, UNLESS_INTENT};
 use crate::limits::{
     COMMIT_TIMEOUT, DATABASES, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL,
-    MARKER_SPREADS_MS, NAME_BYTES_MAX, PAUSE_MAX, PAUSE_MIN,
+    MARKER_SPREADS_MS, NAME_BYTES_MAX,
 };
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
 use crate::types::{Key, Kind};
-
-/// The pauses of a command that starts again because one of its records has ended.
-pub(crate) struct Restarts(Duration);
-
-impl Restarts {
-    pub(crate) const fn new() -> Self {
-        Self(PAUSE_MIN)
-    }
-
-    pub(crate) async fn pause(&mut self) -> Result<()> {
-        if self.0 >= PAUSE_MAX {
-            return Err(KeyspaceError::Unavailable);
-        }
-        tokio::time::sleep(self.0).await;
-        self.0 *= 2;
-        Ok(())
-    }
-}
 
 /// A record that is about to begin.
 pub(crate) struct NewRecord<'a> {
@@ -122,13 +104,15 @@ impl<H: Host> Keyspace<H> {
         entry: &Entry,
     ) -> Result<Creation> {
         self.end_all(&entry.empty, EXPIRED).await?;
-        new.content.push(sole_mark());
+        new.content.insert(0, sole_mark());
         let first = new.random_id();
         let created = self.create_as(first, &new, FIRST_ATTEMPT).await;
         if created != Err(KeyspaceError::Unavailable) {
             return created;
         }
-        // The creation may have been forwarded to an owner that has crashed.
+        // The creation may have been forwarded to an owner that has crashed. No intent may stop the
+        // search for its record.
+        new.content.retain(|edit| *edit != UNLESS_INTENT);
         let created = Box::pin(self.create_sole_again(&new, first)).await;
         if new.key.database == DATABASES
             && !matches!(created, Ok(Creation::Done(id, _)) if id == first)
@@ -295,14 +279,18 @@ impl<H: Host> Keyspace<H> {
         mut content: Vec<Edit>,
     ) -> Result<Attempt> {
         self.share_expiry(key, entry).await?;
-        let expiry = self.expiry_to_keep(key, entry);
+        let new_expiry = self.scope.expiry.map(|it| it.resolve(NEVER, entry.now, self.host()));
+        let expiry = new_expiry.unwrap_or_else(|| self.expiry_to_keep(key, entry));
+        if new_expiry.is_some() && entry.live.len() > 1 {
+            Box::pin(self.write_expiry_time(entry, expiry)).await?;
+        }
         let stores_no_expiry = record.is_some() && self.expires_with_other_script(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
-            let new = NewRecord { key, role: Role::Data(kind), expiry, content };
-            self.create(new).await?;
+            let content = entry.guard(content)?;
+            self.create(NewRecord { key, role: Role::Data(kind), expiry, content }).await?;
             return Ok(Attempt::Written);
         };
-        if record.expiry() != expiry && !stores_no_expiry {
+        if new_expiry.is_some() || (record.expiry() != expiry && !stores_no_expiry) {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the attribute names. Rule overflow-registers (A6).
@@ -310,7 +298,7 @@ impl<H: Host> Keyspace<H> {
         if let Some(edit) = record.data.begin_overflow(&limits) {
             content.insert(0, edit);
         }
-        self.edit(record, content).await
+        self.edit(record, entry.guard(content)?).await
     }
 
     /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
@@ -334,7 +322,7 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
         for record in &entry.live {
             if let Some(edit) = record.write_expiry(expiry, entry.now)
-                && self.edit(record, vec![edit]).await? == Attempt::Conflict
+                && self.edit(record, entry.guard(vec![edit])?).await? == Attempt::Conflict
             {
                 return Ok(Attempt::Conflict);
             }

@@ -20,7 +20,7 @@ use crate::persistence::Unrestored;
 use crate::read::PendingRead;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
-use crate::users::{creates_lease, only_sets_expiry, sign_out_tombstone};
+use crate::users::{creates_lease, meets_intent, only_sets_expiry, sign_out_tombstone};
 
 impl Node {
     pub(super) fn start_commit(
@@ -142,6 +142,10 @@ impl Node {
     }
 
     pub(super) fn execute_locally(&mut self, requester: Requester, commit: &Commit, now: Time) {
+        if let Some(name) = meets_intent(&self.store, commit) {
+            let changed = session::EditError::Changed(name.clone());
+            return self.answer(requester, CommitOutcome::Refused(changed));
+        }
         match (&commit.lifecycle, commit.lifecycle.header()) {
             (Lifecycle::End(reason), _) => self.end(requester, commit, *reason, now),
             _ if lacks_other_owner(&self.cluster, &self.options, commit) => {

@@ -1,9 +1,10 @@
-//! Two registers with which sessions serve as the records of named keys.
+//! The registers with which sessions serve as the records of named keys.
 
-use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
-use session::{Edit, Session, Time};
+use session::reserved::{EXPIRES_AT, INTENT, NAMESPACE, PORT_NAMESPACE, SOLE};
+use session::{AttributeName, Edit, Session, Time};
 
 use crate::message::Commit;
+use crate::store::Store;
 
 /// The longest content of [`EXPIRES_AT`]: two times, and the byte that marks an expiry as provisional.
 const PROVISIONAL_EXPIRY_BYTES: usize = 2 * size_of::<Time>() + 1;
@@ -42,6 +43,15 @@ pub(crate) fn creates_lease(commit: &Commit) -> bool {
 
 /// True if the commit only writes an expiry into the register [`EXPIRES_AT`].
 pub(crate) fn only_sets_expiry(commit: &Commit) -> bool {
-    matches!(&commit.edits[..], [Edit::SetRegister(name, times)]
+    matches!(&commit.edits[..], [Edit::SetRegister(name, times)] | [Edit::SetRegister(name, times), Edit::Remove(_)]
         if name.as_str() == EXPIRES_AT && times.bytes().len() <= PROVISIONAL_EXPIRY_BYTES)
+}
+
+/// The condition that fails, if the commit is a plain write and its key has an intent.
+// Rule intent-stops-writes (Q9).
+pub(crate) fn meets_intent<'a>(store: &Store, commit: &'a Commit) -> Option<&'a AttributeName> {
+    let Some(Edit::Remove(name)) = commit.edits.last() else { return None };
+    let is_intent = |(_, it): (_, &Session)| it.attributes.register(INTENT).is_some();
+    (name.as_str() == INTENT && store.sessions_in(commit.key.prefix_range()).any(is_intent))
+        .then_some(name)
 }

@@ -8,7 +8,9 @@ mod refresh_token;
 mod sign_out;
 
 pub use keys::is_past_provisional_expiry;
-pub(crate) use keys::{creates_lease, creates_sole_session, expires_at, only_sets_expiry};
+pub(crate) use keys::{
+    creates_lease, creates_sole_session, expires_at, meets_intent, only_sets_expiry,
+};
 pub(crate) use limit::UserLimits;
 pub(crate) use list::{count_sessions, list_sessions};
 pub(crate) use refresh_token::{

@@ -8,6 +8,7 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
+use super::IfSilent;
 use crate::host::sessions::KeyHash;
 use crate::limits::{INTENT_MS, MEMBERS_QUEUED_MAX};
 use crate::test_host::{Keyspace, TestHost};
@@ -110,12 +111,35 @@ async fn reads_and_plain_writes_wait_for_a_script_unless_a_member_is_silent() {
     }
 }
 
+// Tests rule intent-stops-writes (Q9).
+#[tokio::test]
+async fn a_plain_write_waits_for_an_intent_that_follows_its_read() {
+    for exists in [false, true] {
+        let mut host = TestHost::new();
+        let other = host.keyspace().for_clients().for_command(Instant::now(), true);
+        host.has_copies = false;
+        let client = host.keyspace().for_clients();
+        if exists {
+            other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
+        }
+        let held_back = host.fetched_pages.lock().await;
+        let mut late = pin!(client.set(KEY, b"bob", HOUR, Condition::Always));
+        assert_eq!(late.as_mut().now_or_never(), None);
+        let mut exchange = other.claim(KEY, IfSilent::Wait).with_intent();
+        while exchange.waits_if(true).await.unwrap() {}
+        drop(held_back);
+        assert_eq!(late.await, Err(KeyspaceError::NotReady));
+        // A read does not wait for a single command.
+        assert_eq!(client.get(KEY).await, Ok(exists.then(|| b"ada".to_vec())));
+    }
+}
+
 #[tokio::test]
 async fn bound_intent_ms() {
     let host = TestHost::new();
     let script = host.keyspace().for_command(Instant::now(), true);
     let _turns = script.take_turns(&[KEY]).await.unwrap();
-    assert!(script.entry(KEY).await.unwrap().has_intent);
+    assert!(script.entry(KEY).await.unwrap().intent.is_some());
     assert_eq!(script.scan(0, 0, 1).await.unwrap().keys, []);
     host.advance_clock(std::time::Duration::from_millis(INTENT_MS));
     let is_gone = || {
