@@ -201,7 +201,8 @@ mod tests {
     use super::*;
 
     fn of(uri: &str, accept: &str) -> FailedRequest {
-        FailedRequest::of(&Request::get(uri).header(ACCEPT, accept).body(()).unwrap())
+        let request = Request::get(uri).header("accept", accept).body(()).unwrap();
+        FailedRequest::of(&request, &Head::of(&request))
     }
 
     #[test]
@@ -237,8 +238,9 @@ mod tests {
             ("POST", "same-origin", "", "/"),
         ] {
             let request = Request::builder().method(method).uri("/buy");
-            let request = request.header("sec-fetch-site", site).header(REFERER, referer);
-            assert_eq!(FailedRequest::of(&request.body(()).unwrap()).encoded_page(), page);
+            let request = request.header("sec-fetch-site", site).header("referer", referer);
+            let request = request.body(()).unwrap();
+            assert_eq!(FailedRequest::of(&request, &Head::of(&request)).encoded_page(), page);
         }
     }
 

@@ -104,7 +104,7 @@ impl RequestSession {
             initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
             may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
-            path_and_query: uri.query().and(uri.path_and_query()).cloned(),
+            path_and_query: uri.path_and_query().filter(|it| it.query().is_some()).cloned(),
             grpc: grpc::content_type(&head),
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
