@@ -18,7 +18,7 @@ settings.configure(
     INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "axes"],
     AUTHENTICATION_BACKENDS=["axes.backends.AxesStandaloneBackend", f"{__name__}.WrongPassword"],
     AXES_HANDLER="axes.handlers.cache.AxesCacheHandler",
-    AXES_FAILURE_LIMIT=5,
+    AXES_FAILURE_LIMIT=100,
     AXES_LOCKOUT_PARAMETERS=["username"],
     CACHES={
         "default": {
@@ -42,7 +42,7 @@ def axes(request: HttpRequest) -> HttpResponse:
 
 
 def ratelimit(request: HttpRequest) -> HttpResponse:
-    is_limited = is_ratelimited(request, "login", key="get:user", rate="5/365d", increment=True)
+    is_limited = is_ratelimited(request, "login", key="get:user", rate="100/365d", increment=True)
     return HttpResponse(status=429 if is_limited else 200)
 
 

@@ -17,7 +17,7 @@ limiters: dict[str, RateLimiter] = {}
 
 
 @app.get("/slowapi")
-@slow.limit("5/day")
+@slow.limit("100/day")
 def with_slowapi(request: Request) -> str:
     return "ok"
 
@@ -26,7 +26,7 @@ async def limit_user(request: Request) -> None:
     """A bucket of fastapi-limiter counts all of its requests, so each user gets one."""
     user = request.query_params["user"]
     if user not in limiters:
-        bucket = RedisBucket.init([Rate(5, Duration.DAY)], Redis.from_url(URL), user)
+        bucket = RedisBucket.init([Rate(100, Duration.DAY)], Redis.from_url(URL), user)
         limiters[user] = RateLimiter(Limiter(bucket))
     await limiters[user](request, None)
 

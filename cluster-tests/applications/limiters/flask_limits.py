@@ -25,13 +25,13 @@ sliding = Limiter(
 
 
 @app.get("/flask-limiter")
-@fixed.limit("5 per day")
+@fixed.limit("100 per day")
 def fixed_window() -> str:
     return "ok"
 
 
 @app.get("/flask-limiter-sliding")
-@sliding.limit("5 per day")
+@sliding.limit("100 per day")
 def sliding_window() -> str:
     return "ok"
 
@@ -42,7 +42,7 @@ def locked() -> tuple[str, int]:
         count = int(redis.get(user()) or 0) + 1
         lock.extend(60)
         redis.set(user(), count, ex=900)
-    return "ok", 200 if count <= 5 else 429
+    return "ok", 200 if count <= 100 else 429
 
 
 serve(app, host=os.environ["HTTP_HOST"], port=os.environ["HTTP_PORT"], threads=8)

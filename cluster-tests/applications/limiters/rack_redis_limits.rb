@@ -6,7 +6,7 @@ require 'redis'
 require 'webrick'
 
 Rack::Attack.cache.store = Redis.new(host: ENV['REDIS_HOST'], port: ENV['REDIS_PORT'])
-Rack::Attack.throttle('logins', limit: 5, period: 365 * 86_400) { |request| request.params['user'] }
+Rack::Attack.throttle('logins', limit: 100, period: 365 * 86_400) { |request| request.params['user'] }
 
 app = Rack::Attack.new(->(_env) { [200, {}, ['ok']] })
 Rack::Handler::WEBrick.run(app, Host: ENV['HTTP_HOST'], Port: ENV['HTTP_PORT'], AccessLog: [])

@@ -14,7 +14,7 @@ require 'Symfony/Component/RateLimiter/autoload.php';
 $redis = new Redis();
 $redis->connect(getenv('REDIS_HOST'), (int) getenv('REDIS_PORT'));
 $limiters = new RateLimiterFactory(
-    ['id' => 'login', 'policy' => 'fixed_window', 'limit' => 5, 'interval' => '1 day'],
+    ['id' => 'login', 'policy' => 'fixed_window', 'limit' => 100, 'interval' => '1 day'],
     new CacheStorage(new RedisAdapter($redis)),
     new LockFactory(new RedisStore($redis)),
 );

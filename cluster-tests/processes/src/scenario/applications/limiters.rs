@@ -1,4 +1,4 @@
-//! Real rate limiters with a limit of five, on the nodes and on a Redis.
+//! Real rate limiters with a limit of 100, on the nodes and on a Redis.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -12,8 +12,8 @@ use crate::client::Client;
 use crate::redis::Redis;
 use crate::scenario::{ScenarioReport, ScenarioRun};
 
-const LIMIT: usize = 5;
-const ATTEMPTS: usize = 20;
+const LIMIT: usize = 100;
+const ATTEMPTS: usize = 130;
 
 /// Requests that call `incr` of django-redis at once.
 const ADDITIONS: usize = 120;
