@@ -28,8 +28,8 @@ const PRICES: [(&str, &str, f64); 12] = [
     ("SET @ 1", "INCR @", 3.0),
     ("SET @ 1", "RENAME @ new:@", 4.0),
     // The prices of a read and of a plain write with a turn.
-    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 2.0),
-    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 3.0),
+    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 3.0),
+    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 4.0),
     ("ZADD @ 1 a", "ZADD @ 1 b", 3.0),
 ];
 
