@@ -14,27 +14,24 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::future::Either;
 use tower::Service;
 
-/// On loopback, answers 421 unless `Host` is `localhost` or a loopback address.
+/// Answers 421 unless `Host` is `localhost` or a loopback address.
 ///
 /// `axum::middleware::from_fn` would be shorter, but it clones the inner service for each request.
 #[derive(Clone)]
-pub(crate) struct HostCheck<S> {
-    pub(crate) inner: S,
-    pub(crate) is_on_loopback: bool,
-}
+pub(crate) struct OnlyLoopback<S>(pub(crate) S);
 
-impl<S: Service<Request, Response = Response>> Service<Request> for HostCheck<S> {
+impl<S: Service<Request, Response = Response>> Service<Request> for OnlyLoopback<S> {
     type Response = Response;
     type Error = S::Error;
     type Future = Either<S::Future, Ready<Result<Response, S::Error>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
+        self.0.poll_ready(context)
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        if !self.is_on_loopback || names_loopback(request.headers()) {
-            return Either::Left(self.inner.call(request));
+        if names_loopback(request.headers()) {
+            return Either::Left(self.0.call(request));
         }
         let refusal = "the Host header must be localhost, 127.0.0.1 or [::1]\n";
         Either::Right(ready(Ok((StatusCode::MISDIRECTED_REQUEST, refusal).into_response())))

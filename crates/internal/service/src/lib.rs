@@ -30,9 +30,10 @@ use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use replica::Replica;
 use tokio::net::TcpListener;
-use tower::util::{MapResponse, MapResponseLayer};
+use tower::layer::layer_fn;
+use tower::util::MapResponseLayer;
 
-use crate::host::HostCheck;
+use crate::host::OnlyLoopback;
 pub use crate::memory::{mem, mem_with_node};
 
 /// Header with the name of the node that answered.
@@ -56,7 +57,8 @@ pub fn serve(
         if is_open {
             router = router.merge(example(&replica));
         }
-        serve_routes(&replica, router, listener, signal).await
+        let router = with_layers(router, &replica, http);
+        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
     })
 }
 
@@ -92,7 +94,8 @@ pub fn serve_sidecar(
             }
             routes = routes.merge(example(&replica));
         }
-        serve_routes(&replica, routes, listener, signal).await
+        let router = with_layers(routes, &replica, http);
+        replica.serve_requests(signal, listener, router).await.map_err(io::Error::other)
     })
 }
 
@@ -114,19 +117,17 @@ fn example(replica: &Replica) -> Router {
     confine::to_plain_nodes(sessions, replica).merge(status.with_state(replica.clone()))
 }
 
-async fn serve_routes(
-    replica: &Replica,
-    routes: Router,
-    listener: TcpListener,
-    signal: BoxFuture<'static, ()>,
-) -> io::Result<()> {
+fn with_layers(router: Router, replica: &Replica, http: SocketAddr) -> Router {
     let name = HeaderValue::try_from(replica.name()).expect("the name of a node is a DNS label");
-    let named = MapResponse::new(routes.with_state(()), move |mut response: Response| {
+    let add_name = MapResponseLayer::new(move |mut response: Response| {
         response.headers_mut().insert(NODE, name);
         response
     });
-    let app = HostCheck { inner: named, is_on_loopback: listener.local_addr()?.ip().is_loopback() };
-    replica.serve_service(signal, listener, app).await.map_err(io::Error::other)
+    match http.ip().is_loopback() {
+        // One call with both, because each call of `layer` costs time in every request.
+        true => router.layer((layer_fn(OnlyLoopback), add_name)),
+        false => router.layer(add_name),
+    }
 }
 
 /// Warns in the log about routes that are reachable beyond loopback, or missing there.

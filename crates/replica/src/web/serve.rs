@@ -16,7 +16,7 @@ use axum::response::Response;
 use axum::serve::IncomingStream;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tower::{Service, ServiceExt as _, service_fn};
+use tower::{ServiceExt as _, service_fn};
 
 use super::connection::Socket;
 use super::event_stream;
@@ -28,26 +28,6 @@ use crate::signal::shutdown_signal;
 
 /// How long open requests may take during the shutdown. Downloads may never end.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// What answers the requests of a site.
-#[expect(unnameable_types, reason = "only a name for these bounds")]
-pub trait App:
-    Service<Request, Response = Response, Error = Infallible, Future: Send>
-    + Clone
-    + Send
-    + Sync
-    + 'static
-{
-}
-
-impl<A> App for A where
-    A: Service<Request, Response = Response, Error = Infallible, Future: Send>
-        + Clone
-        + Send
-        + Sync
-        + 'static
-{
-}
 
 impl Replica {
     /// Serves `app` until Ctrl-C, SIGTERM or an operator stops it, and then hands this node's
@@ -104,17 +84,7 @@ impl Replica {
         app: Router,
     ) -> Result<(), ServeError> {
         // This builds the routes now instead of in each request.
-        self.serve_service(signal, listener, app.with_state(())).await
-    }
-
-    /// The same for a router with layers around it. These cost less than a layer on each route.
-    #[doc(hidden)]
-    pub async fn serve_service(
-        &self,
-        signal: impl Future<Output = ()> + Send + 'static,
-        listener: TcpListener,
-        app: impl App,
-    ) -> Result<(), ServeError> {
+        let app = app.with_state(());
         Site { replica: self.clone(), app, probes: None }.serve(signal, listener).await
     }
 
@@ -184,14 +154,14 @@ impl Replica {
 
 /// An application and its node.
 #[derive(Clone)]
-struct Site<A> {
+struct Site {
     replica: Replica,
-    app: A,
+    app: Router,
     /// `None` if the application answers all paths.
     probes: Option<Probes>,
 }
 
-impl<A: App> Site<A> {
+impl Site {
     async fn serve(
         self,
         signal: impl Future<Output = ()> + Send + 'static,
@@ -220,21 +190,21 @@ impl<A: App> Site<A> {
 }
 
 /// What the requests of one connection share.
-struct Client<A> {
-    site: Site<A>,
+struct Client {
+    site: Site,
     address: SocketAddr,
     socket: Arc<Socket>,
     /// True once the port is closed.
     closed: watch::Receiver<bool>,
 }
 
-impl<A: App> Client<A> {
+impl Client {
     async fn answer(self: Arc<Self>, mut request: Request) -> Result<Response, Infallible> {
         let Site { replica, app, probes } = &self.site;
         let is_http_1 = request.version() <= Version::HTTP_11;
         request.extensions_mut().insert(ConnectInfo(self.address));
         let Ok(mut response) = match probes {
-            Some(probes) if Probes::covers(&request) => Ok(Box::pin(probes.answer(request)).await),
+            Some(probes) if Probes::covers(&request) => Ok(probes.answer(request).await),
             Some(_) | None => app.clone().oneshot(request).await,
         };
         let is_draining = replica.shared.is_draining.load(Ordering::Relaxed);
