@@ -15,8 +15,8 @@ const KEYS: usize = 24;
 /// Timers count whole milliseconds, which would blur shorter round trips.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(30);
 
-/// What prepares the key, the command, and its most round trips in `all-to-all`. A lease takes one on
-/// its first owner, and up to two elsewhere.
+/// What prepares the key, the command, and its most round trips in `all-to-all`. A lease takes one,
+/// and that of a script up to one and a half.
 const PRICES: [(&str, &str, f64); 12] = [
     ("SET @ 1", "GET @", 0.0),
     ("SET @ 1", "SET @ 2 EX 900", 1.0),
@@ -24,13 +24,13 @@ const PRICES: [(&str, &str, f64); 12] = [
     ("SET @ 1", "GETEX @ EX 900", 1.0),
     ("HSET @ a 1", "HSET @ b 1", 1.0),
     ("HSET @ a 1", "MULTI; HSET @ b 1; EXPIRE @ 900; EXEC", 1.0),
-    ("SET @ 1", "DEL @", 3.0),
-    ("SET @ 1", "INCR @", 3.0),
-    ("SET @ 1", "RENAME @ new:@", 4.0),
+    ("SET @ 1", "DEL @", 2.0),
+    ("SET @ 1", "INCR @", 2.0),
+    ("SET @ 1", "RENAME @ new:@", 3.0),
     // The prices of a read and of a plain write with a turn.
-    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 3.0),
-    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 4.0),
-    ("ZADD @ 1 a", "ZADD @ 1 b", 3.0),
+    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 2.0),
+    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 3.0),
+    ("ZADD @ 1 a", "ZADD @ 1 b", 2.0),
 ];
 
 pub(super) fn check(cluster: &Cluster, round_trip: Duration) -> Result<()> {

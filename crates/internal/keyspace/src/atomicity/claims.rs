@@ -53,6 +53,7 @@ pub(crate) struct Claim<'a, H: Host> {
     intent: Option<IntentKind>,
     /// How long the command waits before it starts again, if one of its records has ended.
     pause: Duration,
+    has_lost_record: bool,
     state: ClaimState<H>,
 }
 
@@ -88,6 +89,7 @@ impl<H: Host> Keyspace<H> {
             is_deletion: false,
             intent: None,
             pause: PAUSE_MIN,
+            has_lost_record: false,
             state,
         }
     }
@@ -156,7 +158,10 @@ impl<H: Host> Claim<'_, H> {
                 (None, Purpose::Write) => keys.look_up(key, Needs::AnyRecord).await?.entry,
             };
             entry.lacks_turn = self.is_pending();
-            if entry.intent != Some(IntentKind::Batch) || !entry.lacks_turn {
+            // Until the deletion has reached all owners, some of them still show the lost write.
+            let awaits_deletion =
+                self.has_lost_record && matches!(purpose, Purpose::Change) && !entry.exists();
+            if !entry.lacks_turn || (entry.intent != Some(IntentKind::Batch) && !awaits_deletion) {
                 return match purpose {
                     Purpose::Read(_) => Ok(entry),
                     Purpose::Change => keys.purge(key, entry).await,
@@ -216,6 +221,7 @@ impl<H: Host> Claim<'_, H> {
                 return Err(KeyspaceError::Unavailable);
             }
             Ok(Attempt::Conflict) => {
+                self.has_lost_record = true;
                 sleep(self.pause).await;
                 self.pause *= 2;
             }

@@ -83,7 +83,7 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<bool> {
         let expiry = self.scope.expiry.unwrap_or(expiry);
-        if condition != Condition::IfAbsent
+        if condition == Condition::Always
             && self.scope.provisional.is_none()
             && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
@@ -96,7 +96,7 @@ impl<H: Host> Keyspace<H> {
         Box::pin(self.set_by_entry(key, value, expiry, condition)).await
     }
 
-    /// The fast path of `SET`, for a key that lives on in its only record. Returns the same commit
+    /// The fast path of a plain `SET`, for a key that lives on in its only record. Returns the same commit
     /// as [`replace`](Self::replace) would make.
     fn overwriting(&self, key: Key<'_>, value: &[u8], expiry: Expiry) -> Option<Commit> {
         let now = self.now();

@@ -80,7 +80,8 @@ pub(crate) fn next_coordinator(
 }
 
 /// The owner that creates a sole session; `None` until that owner answers a probe. All nodes must
-/// choose the same owner, so each owner gets its time to answer before a later one is chosen.
+/// choose the same owner, so each owner gets its time to answer before a later one is chosen. A lease
+/// leaves with the probe, because [`skips_owner`] takes it back if no answer comes.
 // Rule sole-session (D14).
 fn sole_creator(
     cluster: &Cluster,
@@ -98,7 +99,20 @@ fn sole_creator(
             && (!has_had_time || was_heard_since(cluster, owner, outgoing.began))
     })?;
     let since = outgoing.began.min(now.minus(FORWARD_WITHOUT_PROBE_MS));
-    (creator == cluster.local || was_heard_since(cluster, creator, since)).then_some(creator)
+    let leaves_with_probe =
+        creates_lease(commit) && cluster.unanswered_ms(creator, now).unwrap_or(0) < STALLED_MS;
+    (creator == cluster.local || leaves_with_probe || was_heard_since(cluster, creator, since))
+        .then_some(creator)
+}
+
+/// True if this commit creates a lease, and only a probe can tell whether its owner answers.
+pub(crate) fn needs_probe_beside(
+    cluster: &Cluster,
+    commit: &Commit,
+    owner: Incarnation,
+    now: Time,
+) -> bool {
+    creates_lease(commit) && !was_heard_since(cluster, owner, now.minus(FORWARD_WITHOUT_PROBE_MS))
 }
 
 fn was_heard_since(cluster: &Cluster, owner: Incarnation, since: Time) -> bool {

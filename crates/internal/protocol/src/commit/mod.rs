@@ -18,7 +18,7 @@ use crate::cluster::Cluster;
 use crate::event::CommitOutcome;
 use crate::options::Options;
 use crate::outbox::Outbox;
-pub(crate) use coordinator::{coordinator, next_coordinator, skips_owner};
+pub(crate) use coordinator::{coordinator, needs_probe_beside, next_coordinator, skips_owner};
 pub(crate) use end::{UnprovenEnds, ends_without_copy, is_logout};
 pub(crate) use forwarded::{ForwardState, ForwardedCommits};
 pub(crate) use pending::{Displaced, PendingCommit, PendingCommits, Requester, Target};

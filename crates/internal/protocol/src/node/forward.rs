@@ -4,8 +4,8 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{
-    ForwardState, Requester, ends_without_copy, is_guarded, may_begin, next_coordinator,
-    skips_owner,
+    ForwardState, Requester, ends_without_copy, is_guarded, may_begin, needs_probe_beside,
+    next_coordinator, skips_owner,
 };
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
@@ -111,6 +111,9 @@ impl Node {
                 }
             }
             Some(next) => {
+                if needs_probe_beside(&self.cluster, &outgoing.commit, next, now) {
+                    self.probe_owners(number, now);
+                }
                 if let Some(number) = self.forwarded_commits.renumber(number) {
                     self.send_forward(number, next, now);
                 }

@@ -135,6 +135,28 @@ async fn a_plain_write_waits_for_an_intent_that_follows_its_read() {
 }
 
 #[tokio::test]
+async fn a_write_that_loses_its_record_answers_only_after_the_deletion() {
+    let mut host = TestHost::new();
+    let other = host.keyspace();
+    host.has_copies = false;
+    let client = host.keyspace().for_clients();
+    for is_deletion_over in [true, false] {
+        other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
+        let held_back = host.fetched_pages.lock().await;
+        let mut late = pin!(client.set(KEY, b"bob", HOUR, Condition::IfPresent));
+        assert_eq!(late.as_mut().now_or_never(), None);
+        other.delete(KEY).await.unwrap();
+        drop(held_back);
+        if is_deletion_over {
+            assert_eq!(late.await, Ok(false));
+        } else {
+            let _turns = other.take_turns(&[KEY]).await.unwrap();
+            assert_eq!(late.await, Err(KeyspaceError::NotReady));
+        }
+    }
+}
+
+#[tokio::test]
 async fn bound_intent_ms() {
     let host = TestHost::new();
     let script = host.keyspace().for_command(Instant::now(), true);
