@@ -19,8 +19,8 @@ pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Twenty times the usual size of a session.
-const LARGE_BYTES: usize = 4_000;
+/// The size of the large session in `cargo x bench gate`.
+const LARGE_BYTES: usize = 16_000;
 
 /// The cart, the language and the last page of a usual session.
 const ATTRIBUTE_BYTES: [usize; 3] = [120, 10, 70];

@@ -25,7 +25,6 @@ use crate::servers::{Kind, NODES, start_redis};
 const INSTALL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../scripts/applications.sh");
 
 const KEYS: usize = 10_000;
-const VALUE_BYTES: usize = 200;
 
 /// Connections that read or write; the default of redis-benchmark.
 const CLIENTS: usize = 50;
@@ -45,6 +44,9 @@ pub(crate) struct Settings {
     /// Length of each load, in seconds; about that for GET
     #[arg(long, default_value_t = 1.5)]
     seconds: f64,
+    /// Size of the values of GET and SET
+    #[arg(long, default_value_t = 200)]
+    value_bytes: usize,
     #[command(flatten)]
     output: Output,
 }
@@ -64,13 +66,14 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
     process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
+    let bytes = settings.value_bytes;
     let (cluster, ports) = start_cluster()?;
     let (_alone, addresses) = start_redis(1)?;
     let alone = addresses[0];
     let (replicated, addresses) = start_redis(NODES)?;
     let primary = addresses[0];
     for address in [ports[0], alone, primary] {
-        fill(address)?;
+        fill(address, bytes)?;
     }
     let flask = [&ports[..], &[alone; NODES], &[primary; NODES]];
     let flask = flask.map(|stores| Application::Flask.start(stores));
@@ -78,16 +81,16 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
 
     let readers = [ports[0], alone];
     let write = |side| match side {
-        0 => writes(&ports, None, length),
-        _ => writes(&[primary], Some(NODES - 1), length),
+        0 => writes(&ports, None, bytes, length),
+        _ => writes(&[primary], Some(NODES - 1), bytes, length),
     };
     let nodes = (0..NODES).map(|node| cluster.process(node)).collect::<Result<Vec<_>>>()?;
     let servers = [nodes, replicated.iter().collect()];
     let write_on_own_core = |side: usize| per_cpu_second(&servers[side], || write(side));
     let browse = |side: usize| visits(&flask[side].addresses, length);
     let rows: [(&str, Measure<'_>); 6] = [
-        ("`GET`", &|side| reads(readers[side], 1, length)),
-        ("`GET`, 16 in a pipeline", &|side| reads(readers[side], PIPELINE, length)),
+        ("`GET`", &|side| reads(readers[side], 1, bytes, length)),
+        ("`GET`, 16 in a pipeline", &|side| reads(readers[side], PIPELINE, bytes, length)),
         ("`SET`; Redis with two replicas and `WAIT 2`", &write),
         ("the same, per CPU second of the busiest server", &write_on_own_core),
         ("Flask; one Redis without replicas", &browse),
@@ -135,17 +138,17 @@ fn set(number: usize, value: &[u8]) -> Vec<u8> {
     encode([&b"SET"[..], key(number).as_bytes(), value, b"EX", b"1800"])
 }
 
-fn fill(address: SocketAddr) -> Result<()> {
+fn fill(address: SocketAddr, bytes: usize) -> Result<()> {
     let mut client = RespClient::connect(address)?;
     for number in 0..KEYS {
-        client.stream().write_all(&set(number, &[b'x'; VALUE_BYTES]))?;
+        client.stream().write_all(&set(number, &vec![b'x'; bytes]))?;
         ensure!(client.read()? == Reply::ok(), "cannot fill {address}");
     }
     Ok(())
 }
 
 /// redis-benchmark ends with an error at the first error reply.
-fn reads(address: SocketAddr, pipeline: usize, length: Duration) -> Result<f64> {
+fn reads(address: SocketAddr, pipeline: usize, bytes: usize, length: Duration) -> Result<f64> {
     // It takes a number of commands, and no time.
     let commands = (50_000.0 * (pipeline as f64).sqrt() * length.as_secs_f64()) as usize;
     let mut benchmark = Command::new("redis-benchmark");
@@ -155,18 +158,23 @@ fn reads(address: SocketAddr, pipeline: usize, length: Duration) -> Result<f64> 
     }
     let printed = process::run(benchmark.args(["--csv", "GET", "session:__rand_int__"]))?;
     let value = RespClient::connect(address)?.call(["GET", &key(KEYS - 1)])?;
-    ensure!(value.to_string().len() == VALUE_BYTES, "the reads have found nothing");
+    ensure!(value.to_string().len() == bytes, "the reads have found nothing");
     let rate = printed.lines().last().and_then(|line| line.split(',').nth(1));
     Ok(rate.with_context(|| format!("no rate in {printed}"))?.trim_matches('"').parse()?)
 }
 
 /// `SET` and `WAIT` travel together, so that Redis too needs one round trip.
-fn writes(addresses: &[SocketAddr], replicas: Option<usize>, length: Duration) -> Result<f64> {
+fn writes(
+    addresses: &[SocketAddr],
+    replicas: Option<usize>,
+    bytes: usize,
+    length: Duration,
+) -> Result<f64> {
     let wait = replicas.map(|count| encode(["WAIT", &count.to_string(), "0"])).unwrap_or_default();
     rate(CLIENTS, length, |client, is_over| {
         let mut connection = RespClient::connect(addresses[client % addresses.len()])?;
         let mut random = fastrand::Rng::with_seed(client as u64);
-        let mut value = [0; VALUE_BYTES];
+        let mut value = vec![0; bytes];
         let mut count = 0;
         while !is_over() {
             value.fill(random.alphanumeric() as u8);
@@ -220,13 +228,13 @@ fn rate(
 
 fn report(settings: &Settings, rows: &[Row]) -> Result<()> {
     let mut markdown = format!(
-        "Three nodes in `all-to-all` store {KEYS} values of {VALUE_BYTES} bytes. The `GET` and \
+        "Three nodes in `all-to-all` store {KEYS} values of {} bytes. The `GET` and \
          `SET` tests each use {CLIENTS} connections. `redis-benchmark` sends every `GET` to the \
          same node, whereas the `SET` commands are spread over all nodes. Flask runs as three \
          instances, and each request reads and writes its session. \
          The figures are medians of {} rounds.\n\n\
          | per second | the port | Redis | ratio |\n|---|---|---|---|\n",
-        settings.rounds
+        settings.value_bytes, settings.rounds
     );
     let mut panels = Vec::new();
     for Row { title, port, redis } in rows {

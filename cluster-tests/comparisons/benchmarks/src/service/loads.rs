@@ -20,7 +20,7 @@ pub(super) enum LoadName {
     HalfWrites,
     /// One request in ten writes
     FewWrites,
-    /// The same in sessions of 4 kB
+    /// The same in sessions of 16 kB
     Large,
     /// Tomcat with sticky routing: a page reads ten strings of 5 kB, and one in ten replaces one
     Pages,
@@ -76,7 +76,7 @@ impl LoadName {
 const COMPARED: [(LoadName, &str); 10] = [
     (LoadName::HalfWrites, "half writes"),
     (LoadName::FewWrites, "one write in ten"),
-    (LoadName::Large, "one write in ten, 4 kB sessions"),
+    (LoadName::Large, "one write in ten, 16 kB sessions"),
     (LoadName::Pages, "sticky pages, 50 kB of strings"),
     (LoadName::ListPages, "sticky pages, 50 kB of lists"),
     (LoadName::BeanPages, "sticky pages, 50 kB of beans"),
