@@ -133,6 +133,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "datagrams", run: datagrams::of_each_request },
     Scenario { name: "blocked-worker", run: busy_application::blocked_worker },
     Scenario { name: "overtaken-login", run: round_trips::overtaken_login },
+    Scenario { name: "overtaken-logout", run: round_trips::overtaken_logout },
     Scenario { name: "killed-owner", run: round_trips::to_a_killed_owner },
     Scenario { name: "required-acks", run: required_acks::cut_and_shrink },
     Scenario { name: "minority-refuses", run: majority::cut },

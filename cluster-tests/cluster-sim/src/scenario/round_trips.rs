@@ -3,7 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use replica::Session;
 use test_support::addresses::Nodes as _;
 use test_support::client::Client;
 
@@ -91,6 +92,46 @@ pub(super) fn overtaken_login(cluster: &Cluster) -> Result<()> {
     })?;
     let count = cluster.get(&mut client, 2, "/count")?;
     ensure!(count.body == "1", "the counter is lost: {} {}", count.status, count.body);
+    Ok(())
+}
+
+/// Two requests have opened a session. One renews it, and the other signs out at about that time.
+// Tests rule login-rotates-id (D2).
+pub(super) fn overtaken_logout(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    for visitor in 0..3 * VISITORS {
+        let user = format!("user{visitor}");
+        let name = user.clone();
+        let id = cluster.call(0, async move |app| {
+            let session = app.replica.new_session();
+            session.sign_in(&name)?;
+            session.save().await?;
+            session.id().context("the login has no id")
+        })??;
+        sleep(2 * ROUND_TRIP);
+        let request = |node: usize, change: fn(&Session)| {
+            let id = id.clone();
+            let delay = ROUND_TRIP.mul_f64(3.0 * fastrand::f64());
+            move || {
+                cluster.call(node, async move |app| {
+                    let session = app.replica.open(id, None).await?;
+                    tokio::time::sleep(delay).await;
+                    change(&session);
+                    session.save().await
+                })
+            }
+        };
+        std::thread::scope(|scope| {
+            let renewal = scope.spawn(request(1, Session::renew));
+            request(2, Session::sign_out)()??;
+            // The renewal fails if it comes second.
+            renewal.join().expect("no panic").map(drop)
+        })?;
+        sleep(4 * ROUND_TRIP);
+        let left = cluster.call(0, async move |app| app.replica.sessions_of(&user).await)??;
+        ensure!(left.is_empty(), "a renewal has undone the logout of visitor {visitor}");
+    }
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::session::Session;
 use crate::session::failure::Failure;
+use crate::session::login_time;
 use crate::session::repository::worst_report;
 use crate::session::successor::Successor;
 
@@ -22,12 +23,17 @@ impl Session {
             return Ok(None);
         }
         self.working().done.has_signed_out = true;
+        let key = self.signed_in_key().filter(|_| reason == EndReason::Logout);
+        let signed_in_at = login_time::of(&self.working().data);
         // This begins at once, so it holds even if the next step fails.
         let refresh_tokens_ended = self.end_refresh_tokens(reason);
         let report = self.run_next_action().await?;
         self.end_unknown().await?;
         refresh_tokens_ended.await?;
         self.end_renewal().await?;
+        if let Some(key) = key {
+            self.repository().sign_out_parallel_renewal(key, signed_in_at).await?;
+        }
         self.working().note_sign_out();
         Ok(report)
     }
@@ -38,24 +44,21 @@ impl Session {
         key: SessionKey,
         context: VersionVector,
     ) -> Result<AckReport, Failure> {
-        // The end would hide a renewal, so ask first.
-        let is_replaced = self.earlier_end().await == Some(EndReason::Rotated);
         let reason = self.working().plan.end_reason();
         let report = self.repository().end(key, context, reason).await?;
-        let mut working = self.working();
-        let replaced_id = if is_replaced { working.found.id().cloned() } else { None };
-        working.note_end(replaced_id);
+        self.working().note_end(None);
         Ok(report.unwrap_or_default())
     }
 
     /// Why the signed-in session has ended since this request opened it, if it has.
     async fn earlier_end(&self) -> Option<EndReason> {
-        let key = {
-            let working = self.working();
-            working.stored_user()?;
-            working.found.key()?
-        };
-        Some(self.repository().driver.tombstone(key).await?.reason)
+        Some(self.repository().driver.tombstone(self.signed_in_key()?).await?.reason)
+    }
+
+    fn signed_in_key(&self) -> Option<SessionKey> {
+        let working = self.working();
+        working.stored_user()?;
+        working.found.key()
     }
 
     /// Starts to end the session of a login whose response has failed after its headers.

@@ -3,7 +3,7 @@
 
 use protocol::UserSession;
 use session::reserved::{self, LABEL, REFRESH_TOKEN, RENEWED};
-use session::{Edit, EndReason, Session as Data, SessionKey, Timestamp, VersionVector};
+use session::{Edit, EndReason, Session as Data, SessionKey, Time, Timestamp, VersionVector};
 
 use crate::limits::{ROTATION_MS, SUCCESSOR_CANDIDATES_MAX};
 use crate::session::failure::Failure;
@@ -47,7 +47,36 @@ impl Repository {
     ) -> Result<(), Failure> {
         let earliest = self.now().minus(ROTATION_MS);
         let is_recent = |session: &UserSession| session.last_access >= earliest;
-        for found in self.find_successors(key.any_user(), &[key], is_recent).await? {
+        let successors = self.find_successors(key.any_user(), &[key], is_recent).await?;
+        self.sign_out_recent(successors, are_meant).await
+    }
+
+    /// Call it after the logout of `key`. The tombstone of that logout hides a renewal that has come
+    /// just before it, and a question before the logout could come too early.
+    // Rule login-rotates-id (D2).
+    pub(super) async fn sign_out_parallel_renewal(
+        &self,
+        key: SessionKey,
+        signed_in_at: Option<Time>,
+    ) -> Result<(), Failure> {
+        let earliest = self.now().minus(ROTATION_MS);
+        // A renewal is listed with the time of its login, if it records that, or else with its own.
+        let may_be = |session: &UserSession| {
+            let created = session.created.hlc.time();
+            Some(created) == signed_in_at || created >= earliest
+        };
+        // A logout must work without the owners (rule D7).
+        let successors = self.find_successors(key.any_user(), &[key], may_be).await;
+        self.sign_out_recent(successors.unwrap_or_default(), Successor::is_renewal).await
+    }
+
+    async fn sign_out_recent(
+        &self,
+        successors: Vec<Successor>,
+        are_meant: fn(&Successor) -> bool,
+    ) -> Result<(), Failure> {
+        let earliest = self.now().minus(ROTATION_MS);
+        for found in successors {
             if are_meant(&found) && found.created().hlc.time() >= earliest {
                 self.end(found.key, found.data.version, EndReason::Logout).await?;
             }
