@@ -158,7 +158,8 @@ impl<'r> Attacker<'r> {
     }
 
     /// Nodes rightly close a link that has lost all datagrams for seconds. They remove an attacker
-    /// whose links are down too often, and then ignore its messages.
+    /// whose links are down too often, and then ignore its messages. On a lossy network, a handshake
+    /// can also take as long as the whole attack.
     fn attack_as_member(
         &mut self,
         test: &mut LoadTest<'_>,
@@ -177,7 +178,7 @@ impl<'r> Attacker<'r> {
     }
 
     /// Attacks nodes in one way, and checks the counters of both ends. Returns false if they are
-    /// wrong, and the attacker was removed or has been silent for seconds.
+    /// wrong, and the attacker was removed, has been silent for seconds, or could send nothing.
     fn attack(
         &self,
         test: &mut LoadTest<'_>,
@@ -208,7 +209,8 @@ impl<'r> Attacker<'r> {
             let result =
                 format!("{name} at {}: {counters:?}, {counter} +{counted}", node_name(*node));
             let checked = check_counters(counters, counted, counter, attack);
-            let was_silent = counters.links_closed_as_silent.load(Ordering::Relaxed) > 0;
+            let was_silent = counters.links_closed_as_silent.load(Ordering::Relaxed) > 0
+                || (attack.is_some() && counters.sent.load(Ordering::Relaxed) == 0);
             if checked.is_err() && (is_removed || was_silent) {
                 test.note(result);
                 return Ok(false);
