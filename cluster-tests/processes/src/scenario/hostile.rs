@@ -78,8 +78,7 @@ pub(super) fn all_attacks(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     cluster.start_node(STOLEN)?;
     cluster.wait_for_full_copies()?;
     let sessions = UntouchedSessions::create(&cluster, run.settings.sessions, run.status)?;
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = runtime_with_one_worker()?;
     let _context = runtime.enter();
     run.under_load(&mut cluster, Some(&sessions), |test| {
         let mut attacker = Attacker::start(test, &runtime, run.settings.fault)?;
@@ -90,6 +89,10 @@ pub(super) fn all_attacks(run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
         attacker.use_revoked_certificate(test)?;
         attacker.meet_the_real_member(test)
     })
+}
+
+fn runtime_with_one_worker() -> Result<Runtime> {
+    Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
 }
 
 struct Attacker<'r> {
@@ -229,6 +232,10 @@ impl<'r> Attacker<'r> {
         let until = tokio::time::Instant::now() + 4 * self.length * clients.len() as u32;
         let idle = self.identity.attack(test.cluster, &honest_nodes(test.cluster), None, until)?;
         wait_for_links(&idle)?;
+        // The handshakes keep a worker busy for seconds. On the worker of `idle`, they would delay its
+        // refusal of a forwarded write until no other owner can take that write.
+        let runtime = runtime_with_one_worker()?;
+        let _context = runtime.enter();
         let links_down = counters(test.cluster, "network.links_down")?;
         for client in clients.iter().copied() {
             let (name, counter) = client.name_and_counter();
