@@ -107,7 +107,8 @@ impl TokenKeys {
         if text.len() > BYTES_MAX.div_ceil(3) * 4 {
             return Err(TokenError::Malformed);
         }
-        let mut buffer: Buffer = smallvec::from_elem(0, base64::decoded_len_estimate(text.len()));
+        let mut buffer = Buffer::new();
+        buffer.resize(base64::decoded_len_estimate(text.len()), 0);
         let length =
             URL_SAFE_NO_PAD.decode_slice(text, &mut buffer).map_err(|_| TokenError::Malformed)?;
         let bytes = &buffer[..length];
