@@ -225,7 +225,10 @@ impl Attacker {
         loop {
             tokio::select! {
                 reason = control.closed() => {
-                    if reason.to_string().contains("does not answer") {
+                    // A node that waits for a silent member also probes its port, where the attacker
+                    // does not listen (rule F4).
+                    let reason = reason.to_string();
+                    if reason.contains("does not answer") || reason.contains("nothing listens") {
                         increment(&self.counters.links_closed_as_silent);
                     }
                     return true;
