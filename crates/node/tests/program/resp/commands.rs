@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use test_support::resp::{Reply, encode};
 use test_support::wait::wait_until;
 
-use super::support::{Node, PATIENT, cluster_commands, expect, start_all};
+use super::support::{Node, cluster_commands, expect, start_all};
 
 #[test]
 fn clients_get_what_their_handshakes_need() {
@@ -81,7 +81,7 @@ fn an_unknown_command_is_named_and_counted() {
 /// commands in flight.
 #[test]
 fn a_pipeline_keeps_the_order_of_each_name_and_of_all_replies() {
-    let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[PATIENT]));
+    let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[]));
     let mut script = Vec::new();
     for round in 0..3 {
         for name in 0..200 {

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use test_support::client::Client;
 use test_support::wait::wait_until;
 
-use super::support::{MODES, Node, PATIENT, cluster_commands, expect, start_all};
+use super::support::{MODES, Node, cluster_commands, expect, start_all};
 
 const USERS: usize = 10;
 
@@ -29,7 +29,7 @@ const STORIES: [[&str; 4]; 4] = [
 #[test]
 fn the_requests_that_have_waited_for_a_paused_node_read_nothing_old() {
     for mode in MODES {
-        let nodes = start_all(&mut cluster_commands(3, mode, &[PATIENT]));
+        let nodes = start_all(&mut cluster_commands(3, mode, &[]));
         let [paused, other] = [&nodes[0], &nodes[1]];
         run_for_all_users(paused, 0);
         let mut browsers = Vec::new();

@@ -8,9 +8,7 @@ use test_support::resp::{Reply, RespClient};
 use test_support::wait::{IsOver, in_background, wait_until};
 
 use super::spring;
-use super::support::{
-    MODES, Node, PATIENT, cluster_commands, expect, start_all, wait_until_connected,
-};
+use super::support::{MODES, Node, cluster_commands, expect, start_all, wait_until_connected};
 use crate::support::exit_code;
 
 const KEYS_HELD: &str = r#"replica_sessions{state="signed_in"}"#;
@@ -117,7 +115,7 @@ fn replay_hand_written_store(nodes: &[Node]) {
 }
 
 fn replay_all(mode: &str, variables: &[(&str, &str)]) {
-    let nodes = start_all(&mut cluster_commands(3, mode, &[variables, &[PATIENT]].concat()));
+    let nodes = start_all(&mut cluster_commands(3, mode, variables));
     let mut listeners: Vec<RespClient> = nodes.iter().map(spring::listen).collect();
     spring::replay_jedis(&nodes[0]);
     replay_connect_redis(&nodes);

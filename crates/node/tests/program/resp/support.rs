@@ -15,10 +15,6 @@ use crate::support::{program, run_ok};
 
 pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
 
-/// For a test that sends hundreds of commands at once. Beside other tests, nodes without optimisation
-/// can take longer for them than the default allows.
-pub const PATIENT: (&str, &str) = ("REPLICA__RESP__WAIT_MAX", "1m");
-
 /// Deletes a key that holds a token, as the release of most locks does.
 pub const UNLOCK: &str = "local is_own = ARGV[1] == redis.call('GET', KEYS[1])
     return is_own and redis.call('DEL', KEYS[1]) or 0";
