@@ -14,8 +14,9 @@ use crate::client;
 /// Polling interval: fast enough to look immediate.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// A healthy node on the same machine answers about a hundred times faster.
-const TIME_LIMIT: Duration = Duration::from_millis(500);
+/// As long as the nodes wait for each other. A node without optimisation can take over a second on a
+/// busy machine, and the demo knows its own kills and pauses without asking.
+const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// Polls until it is dropped.
 pub(super) async fn watch(fleet: &Fleet) {
