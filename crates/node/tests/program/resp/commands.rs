@@ -83,14 +83,15 @@ fn an_unknown_command_is_named_and_counted() {
 fn a_pipeline_keeps_the_order_of_each_name_and_of_all_replies() {
     let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[]));
     let mut script = Vec::new();
-    for round in 0..3 {
-        for name in 0..200 {
+    // All names of a round must get their turns within `resp.wait_max`, also beside other tests.
+    for round in 'a'..='o' {
+        for name in 0..40 {
             script.push((format!("SET k{name} {round}"), "OK".to_owned()));
             script.push((format!("APPEND k{name} x"), "2".to_owned()));
             script.push((format!("GET k{name}"), format!("{round}x")));
         }
-        script.push(("MGET k0 k199".to_owned(), format!("[{round}x {round}x]")));
-        script.push(("DEL k0 k199".to_owned(), "2".to_owned()));
+        script.push(("MGET k0 k39".to_owned(), format!("[{round}x {round}x]")));
+        script.push(("DEL k0 k39".to_owned(), "2".to_owned()));
         script.push(("GET k0".to_owned(), "nil".to_owned()));
     }
     let mut client = nodes[0].client();
