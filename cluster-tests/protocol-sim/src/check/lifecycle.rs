@@ -129,12 +129,13 @@ impl Simulation {
                         Some((got, crashed)) => crashed > got,
                         None => record.died.iter().any(|dead| dead.held.is_none()),
                     });
-                    // Or the key of the token was lost with the session, before any node ended it.
-                    // Only its browser can end such a session, and the layer ends the token in its
-                    // cookie.
+                    // Or the key of the token was lost or has expired with the session, before any node
+                    // ended it. Only its browser can end such a session, and the layer ends the token
+                    // in its cookie.
                     let is_lost = is_lost
                         || record.is_some_and(|record| {
-                            record.may_be_lost() && ended_without_copy(record, end)
+                            (record.may_be_lost() && ended_without_copy(record, end))
+                                || ended_after_deadline(record, end)
                         });
                     ends(end)
                         && !is_replaced
@@ -187,4 +188,10 @@ impl Simulation {
 /// True if the writer of the tombstone did not know the deadline of the session (rule D7).
 fn ended_without_copy(record: &Record, end: session::Tombstone) -> bool {
     record.header.as_ref().is_some_and(|header| end.deadline > header.hard_deadline)
+}
+
+/// True if the tombstone was written without a copy, when the session was over already (rule D13).
+fn ended_after_deadline(record: &Record, end: session::Tombstone) -> bool {
+    let written = end.deadline.minus(session::ABSOLUTE_TIMEOUT_MS_MAX);
+    record.header.as_ref().is_some_and(|header| written >= header.hard_deadline)
 }
