@@ -241,8 +241,13 @@ impl<'r> Attacker<'r> {
             let (name, counter) = client.name_and_counter();
             test.step(name);
             let before = counters(test.cluster, counter)?;
-            // Longer than hundreds of handshakes take, and a node then waits for their end.
-            let length = if client.waits_for_timeout() { 3 * self.length } else { self.length };
+            // Longer than a node waits for the end of a handshake. Silent clients first need seconds
+            // for hundreds of whole ones.
+            let length = match client.waits_for_timeout() {
+                true if client == UnauthenticatedClient::Silent => 3 * self.length,
+                true => 2 * self.length,
+                false => self.length,
+            };
             let until = tokio::time::Instant::now() + length;
             let start = |node| ConnectionAttempts::start(test.cluster, node, client, until);
             let attempts = HONEST.into_iter().map(start).collect::<Result<Vec<_>>>()?;
