@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>replica</groupId>
   <artifactId>replica-tomcat</artifactId>
-  <version>0.3.9</version>
+  <version>0.3.10</version>
   <name>replica-tomcat</name>
   <description>
     A session manager for Tomcat 10.1 and 11 that keeps sessions on replica-node. The classifier

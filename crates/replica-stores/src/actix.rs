@@ -2,6 +2,9 @@
 
 pub(crate) mod middleware;
 
+use actix_session::SessionStatus::{Changed, Purged, Renewed, Unchanged};
+use actix_session::storage::{LoadError, SaveError, SessionKey, SessionStore, UpdateError};
+use actix_session::{Session, SessionExt};
 use actix_web::dev::ServiceRequest;
 use replica::{IdPrefix, SessionId};
 use time::OffsetDateTime;
@@ -37,35 +40,22 @@ fn ending_of(
     store: &ReplicaStore,
     watched: &Request,
 ) -> impl Fn() -> Option<Ending> + use<> {
-    macro_rules! watch {
-        ($library:ident) => {{
-            use $library::SessionStatus::{Changed, Purged, Renewed, Unchanged};
-            let session = $library::SessionExt::get_session(request);
-            let store = store.clone();
-            let watched = watched.clone();
-            // To store the entries, the library takes them out of the session.
-            let is_cleared = move |session: &$library::Session| {
-                let observed = watched.observed();
-                let signs_out = |data| store.signs_out(&data, observed.loaded_user.as_deref());
-                observed.loaded.is_some()
-                    && !observed.is_storing
-                    && session.entries().clone().into_data().is_ok_and(signs_out)
-            };
-            Box::new(move || match session.status() {
-                Purged => Some(Ending::Purged),
-                Changed | Renewed if is_cleared(&session) => Some(Ending::Cleared),
-                Renewed => Some(Ending::Renewed),
-                Changed | Unchanged => None,
-            })
-        }};
+    let session = request.get_session();
+    let store = store.clone();
+    let watched = watched.clone();
+    // To store the entries, the library takes them out of the session.
+    let is_cleared = move |session: &Session| {
+        let observed = watched.observed();
+        observed.loaded.is_some()
+            && !observed.is_storing
+            && store.signs_out(&session.entries(), observed.loaded_user.as_deref())
+    };
+    move || match session.status() {
+        Purged => Some(Ending::Purged),
+        Changed | Renewed if is_cleared(&session) => Some(Ending::Cleared),
+        Renewed => Some(Ending::Renewed),
+        Changed | Unchanged => None,
     }
-    let versions: Vec<Box<dyn Fn() -> Option<Ending>>> = vec![
-        #[cfg(feature = "actix-session")]
-        watch!(actix_session),
-        #[cfg(feature = "actix-session-0-11")]
-        watch!(actix_session_0_11),
-    ];
-    move || versions.iter().find_map(|ending| ending())
 }
 
 /// Says that `renew` has replaced a session: `delete` is the same call for that and for a logout.
@@ -123,99 +113,48 @@ impl ReplicaStore {
     }
 }
 
-/// The record of one version of actix-session.
-trait Record: Sized {
-    fn from_data(data: Data) -> Self;
-    fn into_data(self) -> serde_json::Result<Data>;
-}
-
-#[cfg(feature = "actix-session")]
-impl Record for Data {
-    fn from_data(data: Data) -> Self {
-        data
+impl SessionStore for ReplicaStore {
+    async fn load(&self, key: &SessionKey) -> Result<Option<Data>, LoadError> {
+        let Ok(id) = key.as_ref().parse() else { return Ok(None) };
+        let loaded = self.load_session(id).await;
+        let loaded = loaded.map_err(|error| LoadError::Other(error.into()))?;
+        Ok(loaded.map(|(data, _)| data))
     }
 
-    fn into_data(self) -> serde_json::Result<Data> {
-        Ok(self)
+    async fn save(&self, data: Data, lifetime: &time::Duration) -> Result<SessionKey, SaveError> {
+        let expiry = OffsetDateTime::now_utc() + *lifetime;
+        let created = self.save_new(data, expiry).await;
+        let id = created.map_err(|error| SaveError::Other(error.into()))?;
+        Ok(session_key(&id))
+    }
+
+    async fn update(
+        &self,
+        key: SessionKey,
+        data: Data,
+        lifetime: &time::Duration,
+    ) -> Result<SessionKey, UpdateError> {
+        let expiry = OffsetDateTime::now_utc() + *lifetime;
+        let id = parse(key.as_ref()).map_err(UpdateError::Other)?;
+        let saved = self.save_changed(id, data, expiry).await;
+        let id = saved.map_err(|error| UpdateError::Other(error.into()))?;
+        Ok(session_key(&id))
+    }
+
+    async fn update_ttl(
+        &self,
+        key: &SessionKey,
+        lifetime: &time::Duration,
+    ) -> Result<(), anyhow::Error> {
+        let expiry = OffsetDateTime::now_utc() + *lifetime;
+        Ok(self.update_expiry(parse(key.as_ref())?, expiry).await?)
+    }
+
+    async fn delete(&self, key: &SessionKey) -> Result<(), anyhow::Error> {
+        Ok(self.delete_session(parse(key.as_ref())?).await?)
     }
 }
 
-/// Values as JSON text.
-#[cfg(feature = "actix-session-0-11")]
-impl Record for std::collections::HashMap<String, String> {
-    fn from_data(data: Data) -> Self {
-        data.into_iter().map(|(name, value)| (name, value.to_string())).collect()
-    }
-
-    fn into_data(self) -> serde_json::Result<Data> {
-        self.into_iter().map(|(name, text)| Ok((name, serde_json::from_str(&text)?))).collect()
-    }
+fn session_key(id: &SessionId) -> SessionKey {
+    id.to_cookie().try_into().expect("an id is shorter than 4064 bytes")
 }
-
-/// Implements the trait of one version of `actix-session`.
-macro_rules! implement_store {
-    ($library:ident, $record:ty) => {
-        const _: () = {
-            use $library::storage::{LoadError, SaveError, SessionKey, SessionStore, UpdateError};
-
-            impl SessionStore for ReplicaStore {
-                async fn load(&self, key: &SessionKey) -> Result<Option<$record>, LoadError> {
-                    let Ok(id) = key.as_ref().parse() else { return Ok(None) };
-                    let loaded = self.load_session(id).await;
-                    let loaded = loaded.map_err(|error| LoadError::Other(error.into()))?;
-                    Ok(loaded.map(|(data, _)| Record::from_data(data)))
-                }
-
-                async fn save(
-                    &self,
-                    record: $record,
-                    lifetime: &time::Duration,
-                ) -> Result<SessionKey, SaveError> {
-                    let data = record.into_data();
-                    let data = data.map_err(|error| SaveError::Serialization(error.into()))?;
-                    let expiry = OffsetDateTime::now_utc() + *lifetime;
-                    let created = self.save_new(data, expiry).await;
-                    let id = created.map_err(|error| SaveError::Other(error.into()))?;
-                    Ok(session_key(&id))
-                }
-
-                async fn update(
-                    &self,
-                    key: SessionKey,
-                    record: $record,
-                    lifetime: &time::Duration,
-                ) -> Result<SessionKey, UpdateError> {
-                    let data = record.into_data();
-                    let data = data.map_err(|error| UpdateError::Serialization(error.into()))?;
-                    let expiry = OffsetDateTime::now_utc() + *lifetime;
-                    let id = parse(key.as_ref()).map_err(UpdateError::Other)?;
-                    let saved = self.save_changed(id, data, expiry).await;
-                    let id = saved.map_err(|error| UpdateError::Other(error.into()))?;
-                    Ok(session_key(&id))
-                }
-
-                async fn update_ttl(
-                    &self,
-                    key: &SessionKey,
-                    lifetime: &time::Duration,
-                ) -> Result<(), anyhow::Error> {
-                    let expiry = OffsetDateTime::now_utc() + *lifetime;
-                    Ok(self.update_expiry(parse(key.as_ref())?, expiry).await?)
-                }
-
-                async fn delete(&self, key: &SessionKey) -> Result<(), anyhow::Error> {
-                    Ok(self.delete_session(parse(key.as_ref())?).await?)
-                }
-            }
-
-            fn session_key(id: &SessionId) -> SessionKey {
-                id.to_cookie().try_into().expect("an id is shorter than 4064 bytes")
-            }
-        };
-    };
-}
-
-#[cfg(feature = "actix-session")]
-implement_store!(actix_session, Data);
-#[cfg(feature = "actix-session-0-11")]
-implement_store!(actix_session_0_11, std::collections::HashMap<String, String>);

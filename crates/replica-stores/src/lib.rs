@@ -22,9 +22,7 @@
 //! | your application uses | feature |
 //! |---|---|
 //! | tower-sessions 0.15, axum-login 0.19 | `tower-sessions` (default) |
-//! | tower-sessions 0.14, axum-login 0.18 | `tower-sessions-0-14` |
 //! | actix-session 0.12, actix-identity 0.10 | `actix-session` |
-//! | actix-session 0.11, actix-identity 0.9 | `actix-session-0-11` |
 //!
 //! Unlike a store that writes whole records, [`ReplicaStore`] writes only the entries that a
 //! request has changed, so parallel requests keep each other's writes. A request that is still
@@ -32,7 +30,7 @@
 
 #![warn(unnameable_types)]
 
-#[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
+#[cfg(feature = "actix-session")]
 mod actix;
 mod caching;
 mod changes;
@@ -42,12 +40,12 @@ mod marks;
 mod request;
 mod route;
 mod store;
-#[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
+#[cfg(feature = "tower-sessions")]
 mod tower;
 mod user;
 
-#[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
+#[cfg(feature = "tower-sessions")]
 pub use self::tower::layer::{StoreInnerService, StoreLayer, StoreService};
-#[cfg(any(feature = "actix-session", feature = "actix-session-0-11"))]
+#[cfg(feature = "actix-session")]
 pub use actix::middleware::{StoreMiddleware, StoreMiddlewareService};
 pub use store::ReplicaStore;

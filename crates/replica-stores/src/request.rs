@@ -104,7 +104,7 @@ impl Request {
     }
 
     /// The present request; without a layer, one that nobody watches.
-    #[cfg(any(feature = "tower-sessions", feature = "tower-sessions-0-14"))]
+    #[cfg(feature = "tower-sessions")]
     pub(crate) fn current() -> Self {
         OBSERVED.try_with(|observed| Self(observed.clone())).unwrap_or_default()
     }

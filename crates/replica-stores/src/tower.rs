@@ -42,10 +42,6 @@ fn session_of(extensions: &http::Extensions) -> Option<Arc<dyn LibrarySession>> 
     if let Some(session) = extensions.get::<tower_sessions_core::Session>() {
         return Some(Arc::new(session.clone()));
     }
-    #[cfg(feature = "tower-sessions-0-14")]
-    if let Some(session) = extensions.get::<tower_sessions_core_0_14::Session>() {
-        return Some(Arc::new(session.clone()));
-    }
     None
 }
 
@@ -165,5 +161,3 @@ macro_rules! implement_store {
 
 #[cfg(feature = "tower-sessions")]
 implement_store!(tower_sessions_core);
-#[cfg(feature = "tower-sessions-0-14")]
-implement_store!(tower_sessions_core_0_14);

@@ -1,5 +1,7 @@
-//! An application with actix-identity, for each version of actix-session.
+//! An application with actix-identity.
 
+use actix_identity::{Identity, IdentityMiddleware};
+use actix_session::SessionMiddleware;
 use actix_web::cookie::{Cookie, Key};
 use actix_web::dev::{Service, ServiceResponse};
 use actix_web::test::{TestRequest, init_service, read_body};
@@ -25,54 +27,40 @@ where
     (String::from_utf8(read_body(response).await.to_vec()).unwrap(), cookie)
 }
 
-macro_rules! application {
-    ($name:ident, $identity:ident, $session:ident) => {
-        mod $name {
-            use $identity::{Identity, IdentityMiddleware};
-            use $session::SessionMiddleware;
-
-            use super::*;
-
-            async fn login(request: HttpRequest) -> &'static str {
-                Identity::login(&request.extensions(), "ada".to_owned()).unwrap();
-                "welcome"
-            }
-
-            async fn whoami(user: Option<Identity>) -> String {
-                user.map_or_else(|| "nobody".to_owned(), |user| user.id().unwrap())
-            }
-
-            async fn logout(user: Identity) -> &'static str {
-                user.logout();
-                "bye"
-            }
-
-            #[tokio::test]
-            async fn actix_identity_signs_in_and_out() {
-                let replica = Replica::local().await.unwrap();
-                let store = ReplicaStore::new(&replica);
-                let sessions = SessionMiddleware::new(store, Key::from(&[7; 64]));
-                let app = App::new()
-                    .wrap(IdentityMiddleware::default())
-                    .wrap(sessions)
-                    .route("/", web::get().to(whoami))
-                    .route("/login", web::get().to(login))
-                    .route("/logout", web::get().to(logout));
-                let app = init_service(app).await;
-
-                let (_, phone) = get(&app, "/login", None).await;
-                let (_, laptop) = get(&app, "/login", None).await;
-                assert_eq!(get(&app, "/", phone.as_ref()).await.0, "ada");
-                get(&app, "/logout", phone.as_ref()).await;
-                assert_eq!(get(&app, "/", phone.as_ref()).await.0, "nobody");
-
-                assert_eq!(get(&app, "/", laptop.as_ref()).await.0, "ada");
-                assert_eq!(replica.end_all("ada").await.unwrap().ended, 1);
-                assert_eq!(get(&app, "/", laptop.as_ref()).await.0, "nobody");
-            }
-        }
-    };
+async fn login(request: HttpRequest) -> &'static str {
+    Identity::login(&request.extensions(), "ada".to_owned()).unwrap();
+    "welcome"
 }
 
-application!(latest, actix_identity, actix_session);
-application!(older, actix_identity_0_9, actix_session_0_11);
+async fn whoami(user: Option<Identity>) -> String {
+    user.map_or_else(|| "nobody".to_owned(), |user| user.id().unwrap())
+}
+
+async fn logout(user: Identity) -> &'static str {
+    user.logout();
+    "bye"
+}
+
+#[tokio::test]
+async fn actix_identity_signs_in_and_out() {
+    let replica = Replica::local().await.unwrap();
+    let store = ReplicaStore::new(&replica);
+    let sessions = SessionMiddleware::new(store, Key::from(&[7; 64]));
+    let app = App::new()
+        .wrap(IdentityMiddleware::default())
+        .wrap(sessions)
+        .route("/", web::get().to(whoami))
+        .route("/login", web::get().to(login))
+        .route("/logout", web::get().to(logout));
+    let app = init_service(app).await;
+
+    let (_, phone) = get(&app, "/login", None).await;
+    let (_, laptop) = get(&app, "/login", None).await;
+    assert_eq!(get(&app, "/", phone.as_ref()).await.0, "ada");
+    get(&app, "/logout", phone.as_ref()).await;
+    assert_eq!(get(&app, "/", phone.as_ref()).await.0, "nobody");
+
+    assert_eq!(get(&app, "/", laptop.as_ref()).await.0, "ada");
+    assert_eq!(replica.end_all("ada").await.unwrap().ended, 1);
+    assert_eq!(get(&app, "/", laptop.as_ref()).await.0, "nobody");
+}

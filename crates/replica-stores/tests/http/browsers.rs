@@ -127,27 +127,6 @@ async fn a_purge_from_another_site_deletes_all_cookies() {
     }
 }
 
-/// This version deletes only a cookie that it has seen.
-#[tokio::test]
-async fn a_purge_from_another_site_deletes_the_cookies_of_actix_session_0_11() {
-    use actix_session_0_11::{Session, SessionMiddleware};
-    use actix_web::{App, cookie::Key, test, web};
-
-    let store = store(&Replica::local().await.unwrap());
-    let logout = async |session: Session| {
-        session.purge();
-        "bye"
-    };
-    let app = App::new()
-        .wrap(SessionMiddleware::new(store.clone(), Key::from(&[7; 64])))
-        .wrap(store.middleware())
-        .default_service(web::to(logout));
-    let request = test::TestRequest::post().insert_header(("sec-fetch-site", "cross-site"));
-    let answer = test::call_service(&test::init_service(app).await, request.to_request()).await;
-    let cookies: Vec<_> = answer.headers().get_all("set-cookie").collect();
-    assert_eq!(cookies, ["id=; Path=/; Max-Age=0", "id.fallback=; Path=/; Max-Age=0"]);
-}
-
 #[tokio::test]
 async fn a_request_of_another_site_has_an_empty_session() {
     let [tower, _] = layered_sites().await;

@@ -6,7 +6,6 @@
 mod acceptance;
 mod actix_identity;
 mod axum_login;
-mod axum_login_0_18;
 mod browsers;
 mod entries;
 mod features;
