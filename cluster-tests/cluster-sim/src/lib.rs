@@ -76,6 +76,9 @@ struct Arguments {
     #[arg(value_parser = PossibleValuesParser::new(SCENARIOS.iter().map(|it| it.name))
         .map(|name| scenario::named(&name)))]
     scenarios: Vec<Scenario>,
+    /// Only the scenarios that draw their faults, their commands or the times of these.
+    #[arg(long, conflicts_with = "scenarios")]
+    drawn: bool,
     /// Both, if it is not given.
     #[arg(long)]
     mode: Option<Mode>,
@@ -110,8 +113,18 @@ enum Command {
 /// # Errors
 /// A run has found a violation.
 pub fn main() -> Result<()> {
-    let Arguments { command, mut scenarios, mode, seeds, from, seed, trace, without, mutants } =
-        Arguments::parse();
+    let Arguments {
+        command,
+        mut scenarios,
+        drawn,
+        mode,
+        seeds,
+        from,
+        seed,
+        trace,
+        without,
+        mutants,
+    } = Arguments::parse();
     if let Some(Command::Costs(arguments)) = command {
         return costs::main(arguments);
     }
@@ -123,7 +136,7 @@ pub fn main() -> Result<()> {
         return Run { scenario: scenarios[0], mode, seed, without }.simulate(trace.as_deref());
     }
     if scenarios.is_empty() {
-        scenarios = SCENARIOS.to_vec();
+        scenarios.extend(SCENARIOS.iter().filter(|scenario| scenario.is_drawn || !drawn));
     }
     let modes = mode.map_or_else(|| Mode::BOTH.to_vec(), |mode| vec![mode]);
     let mut runs = Vec::new();

@@ -97,17 +97,9 @@ pub(super) const JOBS: &[Job] = &[
         ("misconfigurations", "cargo x cluster-sim misconfigurations --seeds 300"),
         ("deployments", "cargo x cluster-sim deployments --seeds 300"),
         ("costs-long", "first=$(date +%s); echo \"seed $first\"; cargo x cluster-sim costs --from \"$first\""),
-        // The scenarios that draw their faults, their commands or the times of these, on seeds that no
-        // earlier run has had. The others draw only nodes, names or a setting.
+        // Seeds that no earlier run has had.
         ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \
-            cargo x cluster-sim --from \"$first\" --seeds 100 storm keys-storm misconfigurations \
-            deployments majority-changes majority-changes-fixed majority-returns \
-            minority-refuses minority-misses minority-merges voter-storm bootstrap minority \
-            minority-hangs minority-crash brief-cuts after-crash crash-in-join first-login rollouts \
-            split-twice split-ready-dies logout-without-token everybody everybody-in-flight \
-            everybody-log-returns loss-after-logout restore-crash catch-up-crash keys-set-aside \
-            keys-owners-change keys-cut keys-far-scripts keys-far-counters keys-crash-in-script \
-            keys-full-memory keys-pipelines keys-survivor keys-busy-crash keys-logout"),
+            cargo x cluster-sim --drawn --from \"$first\" --seeds 100"),
         ("flood", "cargo test --release -p protocol-sim --test simulator five_million -- --ignored"),
         ("explore-long", "cargo x explore"),
         ("mutants-long", "cargo x mutants"),
