@@ -34,7 +34,7 @@ jobs:
         # The runner's own engine sees neither the files nor the ports of this container.
         DOCKER_HOST: unix:///run/tests-docker.sock
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The latest release comes from the history.

@@ -18,7 +18,7 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Compare the tag with the manifest and the changelog
@@ -51,7 +51,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Install what the jars for Tomcat are compiled against
@@ -67,7 +67,7 @@ jobs:
         run: |
           rm target/artifacts/SHA256SUMS
           [[ $RUNNER_ARCH == X64 ]] || rm target/artifacts/*.jar target/artifacts/*.pom
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/artifacts
@@ -95,10 +95,10 @@ jobs:
       CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
       CARGO_PROFILE_DIST_STRIP: symbols
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
       - run: cargo build --locked --profile dist --package replica-node --target "$TARGET"
@@ -117,7 +117,7 @@ jobs:
           trap 'kill $!' EXIT
           curl --fail --retry 30 --retry-delay 1 --retry-all-errors http://127.0.0.1:7001/health
           python -c 'import redis; port = redis.Redis("127.0.0.1"); port.set("a", "1", ex=60); assert port.get("a") == b"1"'
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/artifacts
@@ -136,7 +136,7 @@ jobs:
       GH_TOKEN: ${{ github.token }}
       GH_REPO: ${{ github.repository }}
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - run: |
@@ -152,7 +152,7 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - env:
@@ -180,7 +180,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           merge-multiple: true
       - run: mkdir dist && mv ./*.whl dist
@@ -193,7 +193,7 @@ jobs:
     runs-on: ubuntu-24.04
     environment: release
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # The job `check` has verified the packages. Without that, no build script sees the token.
