@@ -2,17 +2,14 @@
 
 pub(crate) mod middleware;
 
-use actix_session::SessionStatus::{Changed, Purged, Renewed, Unchanged};
 use actix_session::storage::{LoadError, SaveError, SessionKey, SessionStore, UpdateError};
-use actix_session::{Session, SessionExt};
-use actix_web::dev::ServiceRequest;
 use replica::{IdPrefix, SessionId};
 use time::OffsetDateTime;
 
 use crate::ReplicaStore;
 use crate::changes::{Data, origin};
 use crate::marks::Mark;
-use crate::request::{Request, has_layer};
+use crate::request::has_layer;
 use crate::store::is_gone;
 
 fn random_id(prefix: IdPrefix) -> SessionId {
@@ -23,39 +20,6 @@ fn random_id(prefix: IdPrefix) -> SessionId {
 
 fn parse(key: &str) -> Result<SessionId, anyhow::Error> {
     Ok(key.parse()?)
-}
-
-/// How a handler has asked to end its session.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
-    Purged,
-    /// It has cleared the record or removed its user, and the library has not stored that.
-    Cleared,
-    Renewed,
-}
-
-/// Returns a function that tells how the handler of this request has asked to end its session.
-fn ending_of(
-    request: &ServiceRequest,
-    store: &ReplicaStore,
-    watched: &Request,
-) -> impl Fn() -> Option<Ending> + use<> {
-    let session = request.get_session();
-    let store = store.clone();
-    let watched = watched.clone();
-    // To store the entries, the library takes them out of the session.
-    let is_cleared = move |session: &Session| {
-        let observed = watched.observed();
-        observed.loaded.is_some()
-            && !observed.is_storing
-            && store.signs_out(&session.entries(), observed.loaded_user.as_deref())
-    };
-    move || match session.status() {
-        Purged => Some(Ending::Purged),
-        Changed | Renewed if is_cleared(&session) => Some(Ending::Cleared),
-        Renewed => Some(Ending::Renewed),
-        Changed | Unchanged => None,
-    }
 }
 
 /// Says that `renew` has replaced a session: `delete` is the same call for that and for a logout.

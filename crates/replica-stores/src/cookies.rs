@@ -175,8 +175,7 @@ impl SessionCookies {
                 None => rewritten.push(header.to_vec()),
             }
         }
-        let deletes_unseen = observed.is_logout && self.may_be_withheld();
-        let own = own.or_else(|| deletes_unseen.then(|| self.default_removal()))?;
+        let own = own?;
         if !observed.is_login_undone {
             rewritten.extend(self.replace(own, observed).into_iter().map(String::into_bytes));
         }
@@ -221,15 +220,6 @@ impl SessionCookies {
             None => {}
         }
         cookies
-    }
-
-    /// The libraries delete only a cookie that they have seen, and do not show its attributes.
-    fn default_removal(&self) -> &'static str {
-        if self.name.starts_with("__Host-") || self.name.starts_with("__Secure-") {
-            "; Path=/; Secure; Max-Age=0"
-        } else {
-            "; Path=/; Max-Age=0"
-        }
     }
 }
 

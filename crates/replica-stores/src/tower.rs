@@ -3,10 +3,12 @@
 pub(crate) mod layer;
 
 use std::cell::Cell;
-use std::sync::Arc;
 
 use async_trait::async_trait;
 use replica::{Error, IdPrefix, SessionId};
+use tower_sessions_core::session::{Id, Record};
+use tower_sessions_core::session_store::{Error as StoreError, ExpiredDeletion, Result};
+use tower_sessions_core::{Session, SessionStore};
 
 use crate::ReplicaStore;
 use crate::changes::{Data, loaded_data};
@@ -25,26 +27,6 @@ tokio::task_local! {
     static INSPECTED: Cell<Option<(SessionId, Data)>>;
 }
 
-/// The `Session` of any version of tower-sessions. Errors are left out: the library logs them, and
-/// meets them again when the handler reads or when it saves.
-#[async_trait]
-trait LibrarySession: Send + Sync {
-    async fn load(&self);
-    /// The record that the library would save under its present id.
-    async fn unsaved_record(&self) -> Option<(SessionId, Data)>;
-    async fn cycle_id(&self);
-    /// True if the handler has emptied the session, as a logout does.
-    async fn is_flushed(&self) -> bool;
-}
-
-fn session_of(extensions: &http::Extensions) -> Option<Arc<dyn LibrarySession>> {
-    #[cfg(feature = "tower-sessions")]
-    if let Some(session) = extensions.get::<tower_sessions_core::Session>() {
-        return Some(Arc::new(session.clone()));
-    }
-    None
-}
-
 /// The id under which `replica` knows a session. It needs twice as many bytes, so the rest is
 /// fixed.
 fn session_id(id: i128) -> SessionId {
@@ -53,111 +35,84 @@ fn session_id(id: i128) -> SessionId {
     SessionId::from_random(bytes)
 }
 
-/// Implements the traits of one version of `tower-sessions-core`.
-macro_rules! implement_store {
-    ($core:ident) => {
-        const _: () = {
-            use $core::session::{Id, Record};
-            use $core::session_store::{Error as StoreError, ExpiredDeletion, Result};
-
-            #[async_trait]
-            impl $core::SessionStore for ReplicaStore {
-                async fn create(&self, record: &mut Record) -> Result<()> {
-                    let mut id = record.id;
-                    let generate_id = |prefix: IdPrefix| {
-                        let mut bytes = Id::default().0.to_le_bytes();
-                        bytes[..prefix.len()].copy_from_slice(&prefix);
-                        id = Id(i128::from_le_bytes(bytes));
-                        session_id(id.0)
-                    };
-                    let mut data = record.data.clone().into_iter().collect();
-                    let created =
-                        self.create_session(&mut data, record.expiry_date, generate_id).await;
-                    created.map_err(store_error)?;
-                    record.data = data.into_iter().collect();
-                    record.id = id;
-                    Ok(())
-                }
-
-                async fn save(&self, record: &Record) -> Result<()> {
-                    let id = session_id(record.id.0);
-                    let data: Data = record.data.clone().into_iter().collect();
-                    if INSPECTED.try_with(|it| it.set(Some((id.clone(), data.clone())))).is_ok() {
-                        return Ok(());
-                    }
-                    let saved = self.save_session(id, Some(&data), record.expiry_date).await;
-                    saved.map_err(|error| {
-                        if is_gone(&error) && loaded_data(&data).is_none() && !has_layer() {
-                            return StoreError::Backend(UNKNOWN_ID.to_owned());
-                        }
-                        store_error(error)
-                    })
-                }
-
-                async fn load(&self, id: &Id) -> Result<Option<Record>> {
-                    let loaded = self.load_session(session_id(id.0)).await.map_err(store_error)?;
-                    Ok(loaded.map(|(data, expiry_date)| Record {
-                        id: *id,
-                        data: data.into_iter().collect(),
-                        expiry_date,
-                    }))
-                }
-
-                async fn delete(&self, id: &Id) -> Result<()> {
-                    self.delete_session(session_id(id.0)).await.map_err(store_error)
-                }
-            }
-
-            #[async_trait]
-            impl ExpiredDeletion for ReplicaStore {
-                /// Does nothing: each node deletes expired sessions locally.
-                async fn delete_expired(&self) -> Result<()> {
-                    Ok(())
-                }
-            }
-
-            #[async_trait]
-            impl LibrarySession for $core::Session {
-                async fn load(&self) {
-                    let _ = self.get_value("").await;
-                }
-
-                async fn unsaved_record(&self) -> Option<(SessionId, Data)> {
-                    if !self.is_modified() {
-                        return None;
-                    }
-                    // Loading drops an unknown id, and without an id `save` would create a session.
-                    self.get_value("").await.ok()?;
-                    self.id()?;
-                    let inspect = async {
-                        self.save().await.ok()?;
-                        INSPECTED.with(Cell::take)
-                    };
-                    INSPECTED.scope(Cell::new(None), inspect).await
-                }
-
-                async fn is_flushed(&self) -> bool {
-                    self.is_modified() && self.is_empty().await
-                }
-
-                async fn cycle_id(&self) {
-                    let _ = Self::cycle_id(self).await;
-                }
-            }
-
-            fn store_error(error: Error) -> StoreError {
-                let kind = if matches!(error, Error::Write(_)) {
-                    StoreError::Encode
-                } else if matches!(error, Error::Read(_)) {
-                    StoreError::Decode
-                } else {
-                    StoreError::Backend
-                };
-                kind(error.to_string())
-            }
+#[async_trait]
+impl SessionStore for ReplicaStore {
+    async fn create(&self, record: &mut Record) -> Result<()> {
+        let mut id = record.id;
+        let generate_id = |prefix: IdPrefix| {
+            let mut bytes = Id::default().0.to_le_bytes();
+            bytes[..prefix.len()].copy_from_slice(&prefix);
+            id = Id(i128::from_le_bytes(bytes));
+            session_id(id.0)
         };
-    };
+        let mut data = record.data.clone().into_iter().collect();
+        let created = self.create_session(&mut data, record.expiry_date, generate_id).await;
+        created.map_err(store_error)?;
+        record.data = data.into_iter().collect();
+        record.id = id;
+        Ok(())
+    }
+
+    async fn save(&self, record: &Record) -> Result<()> {
+        let id = session_id(record.id.0);
+        let data: Data = record.data.clone().into_iter().collect();
+        if INSPECTED.try_with(|it| it.set(Some((id.clone(), data.clone())))).is_ok() {
+            return Ok(());
+        }
+        let saved = self.save_session(id, Some(&data), record.expiry_date).await;
+        saved.map_err(|error| {
+            if is_gone(&error) && loaded_data(&data).is_none() && !has_layer() {
+                return StoreError::Backend(UNKNOWN_ID.to_owned());
+            }
+            store_error(error)
+        })
+    }
+
+    async fn load(&self, id: &Id) -> Result<Option<Record>> {
+        let loaded = self.load_session(session_id(id.0)).await.map_err(store_error)?;
+        Ok(loaded.map(|(data, expiry_date)| Record {
+            id: *id,
+            data: data.into_iter().collect(),
+            expiry_date,
+        }))
+    }
+
+    async fn delete(&self, id: &Id) -> Result<()> {
+        self.delete_session(session_id(id.0)).await.map_err(store_error)
+    }
 }
 
-#[cfg(feature = "tower-sessions")]
-implement_store!(tower_sessions_core);
+#[async_trait]
+impl ExpiredDeletion for ReplicaStore {
+    /// Does nothing: each node deletes expired sessions locally.
+    async fn delete_expired(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// The record that the library would save under its present id. Errors are left out: the library
+/// logs them, and meets them again when it saves.
+async fn unsaved_record(session: &Session) -> Option<(SessionId, Data)> {
+    if !session.is_modified() {
+        return None;
+    }
+    // Loading drops an unknown id, and without an id `save` would create a session.
+    session.get_value("").await.ok()?;
+    session.id()?;
+    let inspect = async {
+        session.save().await.ok()?;
+        INSPECTED.with(Cell::take)
+    };
+    INSPECTED.scope(Cell::new(None), inspect).await
+}
+
+fn store_error(error: Error) -> StoreError {
+    let kind = if matches!(error, Error::Write(_)) {
+        StoreError::Encode
+    } else if matches!(error, Error::Read(_)) {
+        StoreError::Decode
+    } else {
+        StoreError::Backend
+    };
+    kind(error.to_string())
+}

@@ -3,11 +3,12 @@
 use std::future::{Ready, ready};
 use std::pin::Pin;
 
+use actix_session::SessionStatus::{Changed, Purged, Renewed, Unchanged};
+use actix_session::{Session, SessionExt as _};
 use actix_web::Error;
 use actix_web::dev::{Service, ServiceRequest, ServiceResponse, Transform, forward_ready};
 use actix_web::http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 
-use super::{Ending, ending_of};
 use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request};
 use crate::route::SentRoutes;
@@ -101,10 +102,11 @@ where
         {
             request.headers_mut().insert(COOKIE, header);
         }
-        let store = self.settings.store.clone();
-        let watched = Request::new(self.settings.cookie_name);
-        let ending = Box::new(ending_of(&request, &store, &watched));
-        let guard = PurgeOnDrop { store, request: watched, ending };
+        let guard = PurgeOnDrop {
+            store: self.settings.store.clone(),
+            request: Request::new(self.settings.cookie_name),
+            session: request.get_session(),
+        };
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = guard.request.run(&guard.store, activity, response).await;
@@ -117,8 +119,8 @@ where
             }
             let mut response = response?;
             let mut observed = guard.request.observed();
-            observed.changes_id |= (guard.ending)().is_some();
-            observed.is_logout = (guard.ending)() == Some(Ending::Purged);
+            observed.changes_id |= guard.ending().is_some();
+            observed.is_logout = guard.ending() == Some(Ending::Purged);
             cookies.look_for_withheld_user(&guard.store, &observed).await;
             let headers = response.headers_mut();
             let set = headers.get_all(SET_COOKIE).map(HeaderValue::as_bytes);
@@ -151,21 +153,47 @@ where
     }
 }
 
+/// How a handler has asked to end its session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Purged,
+    /// It has cleared the record or removed its user, and the library has not stored that.
+    Cleared,
+    Renewed,
+}
+
 /// Keeps a logout if the handler panics or the request is cancelled.
 struct PurgeOnDrop {
     store: ReplicaStore,
     request: Request,
-    ending: Box<dyn Fn() -> Option<Ending>>,
+    session: Session,
 }
 
 impl PurgeOnDrop {
+    fn ending(&self) -> Option<Ending> {
+        match self.session.status() {
+            Purged => Some(Ending::Purged),
+            Changed | Renewed if self.is_cleared() => Some(Ending::Cleared),
+            Renewed => Some(Ending::Renewed),
+            Changed | Unchanged => None,
+        }
+    }
+
+    fn is_cleared(&self) -> bool {
+        let observed = self.request.observed();
+        // To store the entries, the library takes them out of the session.
+        observed.loaded.is_some()
+            && !observed.is_storing
+            && self.store.signs_out(&self.session.entries(), observed.loaded_user.as_deref())
+    }
+
     /// What is left to do if the handler has signed out: the library has not deleted the session,
     /// or a parallel request may have renewed it.
     fn unfinished_purge(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let observed = self.request.observed();
         let undeleted = observed.loaded.filter(|_| observed.deleted.is_none());
         let is_unfinished = undeleted.is_some() || observed.deleted_elsewhere.is_some();
-        if !is_unfinished || !matches!((self.ending)(), Some(Ending::Purged | Ending::Cleared)) {
+        if !is_unfinished || !matches!(self.ending(), Some(Ending::Purged | Ending::Cleared)) {
             return None;
         }
         let store = self.store.clone();

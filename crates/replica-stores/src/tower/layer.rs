@@ -1,14 +1,14 @@
 //! The layer for tower-sessions: what its store trait cannot do.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use http::header::{CACHE_CONTROL, COOKIE, HeaderName, HeaderValue, SET_COOKIE};
 use http::{Method, Request as HttpRequest, Response};
 use tower::{Layer, Service};
+use tower_sessions_core::Session;
 
-use super::{LibrarySession, session_of};
+use super::unsaved_record;
 use crate::cookies::{DEFAULT_NAME, Sender, SessionCookies};
 use crate::request::{Activity, Request, observe};
 use crate::route::SentRoutes;
@@ -176,16 +176,16 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let store = self.store.clone();
         Box::pin(async move {
-            let Some(session) = session_of(request.extensions()) else {
+            let Some(session) = request.extensions().get::<Session>().cloned() else {
                 tracing::error!(
                     "ReplicaStore::layer found no session in the request: pass it your \
-                     SessionManagerLayer or AuthManagerLayer, and enable the feature of \
-                     replica-stores for your version of tower-sessions"
+                     SessionManagerLayer or AuthManagerLayer, and use tower-sessions 0.15"
                 );
                 return inner.call(request).await;
             };
-            // Otherwise `clear` would keep the id of a session that has expired.
-            session.load().await;
+            // Otherwise `clear` would keep the id of a session that has expired. The library logs
+            // an error, and meets it again when the handler reads.
+            let _ = session.get_value("").await;
             let is_page_view = matches!(*request.method(), Method::GET | Method::HEAD);
             let handled = Handled { store, session, request: Request::current(), is_page_view };
             let mut guard = SignOutOnDrop(Some(handled.clone()));
@@ -208,7 +208,7 @@ where
 #[derive(Clone)]
 struct Handled {
     store: ReplicaStore,
-    session: Arc<dyn LibrarySession>,
+    session: Session,
     request: Request,
     /// True for GET and HEAD.
     is_page_view: bool,
@@ -217,16 +217,17 @@ struct Handled {
 impl Handled {
     /// A session cannot change its user, and a deleted one cannot be written.
     async fn change_id_if_needed(&self) {
-        let Some((id, data)) = self.session.unsaved_record().await else { return };
+        let Some((id, data)) = unsaved_record(&self.session).await else { return };
         let is_deleted = observe(|request| request.deleted.as_ref() == Some(&id)) == Some(true);
         if is_deleted || self.store.signs_in(&data) {
-            self.session.cycle_id().await;
+            // The library logs an error, and meets it again when it saves.
+            let _ = self.session.cycle_id().await;
         }
     }
 
     /// tower-sessions saves nothing after a failure. If that would undo a logout, ends the session.
     async fn keep_sign_out(&self) {
-        let Some((id, data)) = self.session.unsaved_record().await else { return };
+        let Some((id, data)) = unsaved_record(&self.session).await else { return };
         if self.store.is_cleared(&data) {
             self.store.delete_after_failure(id).await;
             self.store.finish_logout().await;
@@ -240,7 +241,7 @@ impl Handled {
         if is_guess && self.is_page_view {
             return;
         }
-        if self.session.is_flushed().await {
+        if self.session.is_modified() && self.session.is_empty().await {
             observe(|request| {
                 request.changes_id = true;
                 request.is_logout |= !is_guess;
