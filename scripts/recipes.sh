@@ -33,14 +33,18 @@ check_dashboard() {
     debian prometheus prometheus && cargo x cluster --scenario dashboard
 }
 
-# The tests run the command of the unit. systemd only warns about an unknown key.
+# The tests run the commands of the units. systemd only warns about an unknown key.
 check_systemd() {
-    local unit=$TOOLS/my-service.service warnings
+    local name warnings
     cargo test --workspace --test cluster systemd:: -- --include-ignored || return
     debian systemd-analyze systemd || return
-    sed 's|/usr/local/bin/my-service|/bin/true|' configs/systemd/my-service.service >"$unit"
-    mkdir -p "$unit.d" && cp configs/systemd/tomcat-node.conf "$unit.d"
-    warnings=$(systemd-analyze verify "$unit" 2>&1) && ! grep my-service <<<"$warnings" && return
+    for name in my-service replica-node; do
+        sed "s|/usr/local/bin/$name|/bin/true|" "configs/systemd/$name.service" >"$TOOLS/$name.service"
+    done
+    mkdir -p "$TOOLS/my-service.service.d"
+    cp configs/systemd/tomcat-node.conf "$TOOLS/my-service.service.d"
+    warnings=$(systemd-analyze verify "$TOOLS"/{my-service,replica-node}.service 2>&1) &&
+        ! grep -E 'my-service|replica-node' <<<"$warnings" && return
     echo "$warnings"
     return 1
 }

@@ -1,4 +1,4 @@
-//! The unit in `configs/systemd`: its command, variables and folders, without systemd.
+//! The units in `configs/systemd`: their commands, variables and folders, without systemd.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,23 +8,24 @@ use processes::client::Client;
 use processes::node_program::NodeProgram;
 use processes::ports::{free_tcp_ports, free_udp_ports};
 use processes::process::{self, Process};
+use processes::resp::{Reply, RespClient};
 use processes::wait::{TIMEOUT, UNSAVED_TIME, run_for, wait_until};
 use replica::config::generate_secret;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use test_support::program::build_examples;
 
-const UNIT: &str = include_str!("../../../../configs/systemd/my-service.service");
+const LIBRARY_UNIT: &str = include_str!("../../../../configs/systemd/my-service.service");
+const SIDECAR_UNIT: &str = include_str!("../../../../configs/systemd/replica-node.service");
 
-fn values(key: &str) -> impl Iterator<Item = &'static str> {
-    UNIT.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
-}
-
-/// Machines with the unit and the program of the README. Each machine is a seed.
+/// Machines with a unit, by default that for the program of the README. Each machine is a seed.
 struct Machines {
+    unit: &'static str,
     program: NodeProgram,
     /// What the user puts before the arguments of the unit.
     first_arguments: &'static [&'static str],
+    /// Replace the ports of a configuration file.
+    variables: Vec<(&'static str, String)>,
     secret: String,
     /// Stands for `/etc`.
     settings: TempDir,
@@ -36,9 +37,16 @@ struct Machines {
 
 impl Machines {
     fn new(count: usize) -> Self {
+        let program = NodeProgram::at(build_examples(&["counter"]).unwrap().join("counter"));
+        Self::with(LIBRARY_UNIT, program, count)
+    }
+
+    fn with(unit: &'static str, program: NodeProgram, count: usize) -> Self {
         let machines = Self {
-            program: NodeProgram::at(build_examples(&["counter"]).unwrap().join("counter")),
+            unit,
+            program,
             first_arguments: &[],
+            variables: Vec::new(),
             secret: generate_secret(),
             settings: TempDir::new().unwrap(),
             states: (0..count).map(|_| TempDir::new().unwrap()).collect(),
@@ -55,12 +63,16 @@ impl Machines {
         machines
     }
 
+    fn values(&self, key: &str) -> impl Iterator<Item = &'static str> {
+        self.unit.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+    }
+
     fn configuration_directory(&self) -> PathBuf {
-        self.settings.path().join(values("ConfigurationDirectory").next().unwrap())
+        self.settings.path().join(self.values("ConfigurationDirectory").next().unwrap())
     }
 
     fn state_directory(&self, machine: usize) -> PathBuf {
-        self.states[machine].path().join(values("StateDirectory").next().unwrap())
+        self.states[machine].path().join(self.values("StateDirectory").next().unwrap())
     }
 
     fn node_folder(&self, machine: usize) -> PathBuf {
@@ -74,12 +86,12 @@ impl Machines {
 
     fn start(&self, machine: usize) -> Process {
         let http = self.http[machine].to_string();
-        let line = values("ExecStart").next().unwrap().replace("0.0.0.0:8080", &http);
+        let line = self.values("ExecStart").next().unwrap().replace("0.0.0.0:8080", &http);
         let mut command = self.program.command(self.first_arguments);
         command.args(line.split(' ').skip(1));
-        let folder = values("WorkingDirectory").next().unwrap_or("/");
+        let folder = self.values("WorkingDirectory").next().unwrap_or("/");
         command.current_dir(folder.replace("%E", self.settings.path().to_str().unwrap()));
-        for variable in values("Environment") {
+        for variable in self.values("Environment") {
             let (name, value) = variable.split_once('=').unwrap();
             command.env(name, value.replace("%S", self.states[machine].path().to_str().unwrap()));
         }
@@ -89,6 +101,7 @@ impl Machines {
             ("REPLICA__NODE__LISTEN", &self.quic[machine]),
             ("REPLICA__NODE__DRAIN_GRACE", "0s"),
         ]);
+        command.envs(self.variables.clone());
         Process::start(&mut command).unwrap()
     }
 
@@ -161,6 +174,26 @@ fn a_service_under_the_unit_loads_the_file_for_production() {
     std::fs::write(machines.configuration_directory().join("library.toml"), file).unwrap();
     let _processes = machines.start_all();
     assert!(machines.node_folder(0).is_dir(), "the unit's persistence.dir overrides the file's");
+}
+
+#[test]
+fn a_sidecar_under_its_unit_loads_the_file_for_production_and_keeps_its_keys() {
+    let mut machines = Machines::with(SIDECAR_UNIT, crate::program(), 1);
+    let port = free_tcp_ports(1).unwrap()[0];
+    machines.variables = vec![
+        ("REPLICA__APP__HTTP", machines.http[0].to_string()),
+        ("REPLICA__RESP__LISTEN", port.to_string()),
+    ];
+    let file = include_str!("../../../../configs/production/sidecar.toml");
+    std::fs::write(machines.configuration_directory().join("sidecar.toml"), file).unwrap();
+    let run = |command| RespClient::connect(port).unwrap().run(command).unwrap();
+    let mut processes = machines.start_all();
+    assert_eq!(run("SET greeting hello EX 600"), Reply::ok());
+    stop(&mut processes[0]);
+    assert!(machines.node_folder(0).is_dir(), "the unit's persistence.dir overrides the file's");
+
+    let _processes = machines.start_all();
+    assert_eq!(run("GET greeting"), Reply::bulk("hello"));
 }
 
 #[test]
