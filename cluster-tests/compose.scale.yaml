@@ -7,6 +7,7 @@ services:
     environment:
       REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: replica-node secret}"
       REPLICA__CLUSTER__SEEDS: "replica"
+      REPLICA__PERSISTENCE__ENABLED: "false"
       REPLICA__REPLICATION__MODE: "${REPLICA_MODE:-all-to-all}"
       REPLICA__APP__HTTP: "0.0.0.0:8080"
       # These endpoints have no password, so the port is published only on loopback.

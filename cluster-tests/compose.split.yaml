@@ -18,6 +18,7 @@ x-node: &node
 x-variables: &variables
   REPLICA__CLUSTER__SECRET: "${REPLICA_SECRET:?set it to the output of: replica-node secret}"
   REPLICA__CLUSTER__SEEDS: "n1-cluster,n2-cluster,n3-cluster"
+  REPLICA__PERSISTENCE__ENABLED: "false"
   REPLICA__REPLICATION__MODE: "${REPLICA_CONFIG:-all-to-all}"
   REPLICA__APP__HTTP: "0.0.0.0:8080"
   # These endpoints have no password, so the port is published only on loopback.

@@ -29,7 +29,6 @@ x-node: &node
 
 x-variables: &variables
   RUST_LOG: "${REPLICA_LOG:-info}"
-  REPLICA__PERSISTENCE__DIR: "/data/sessions"
 
 services:
   n1:

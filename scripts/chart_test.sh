@@ -92,6 +92,9 @@ refuses config.replicaton.mode=all-to-all "replicaton"
 refuses config.replication.mode=primary "primary-backup"
 refuses config.cluster.secret=abc "set existingSecret"
 refuses config.persistence.dir=/tmp "Set persistence.enabled"
+refuses config.persistence.enabled=false "the value persistence.enabled sets it"
+renders persistence.enabled=false 'REPLICA__PERSISTENCE__ENABLED, value: "false"'
+omits persistence.enabled=true REPLICA__PERSISTENCE__ENABLED
 refuses "env[0].name=REPLICA__NODE__ZONE,env[0].value=a" "Set zoneLabel"
 refuses "$SIDECAR,config.resp.listen=0.0.0.0:6379" "The chart decides resp.listen"
 refuses "$SIDECAR,env[0].name=REPLICA__RESP__FINAL,env[0].value=a" "Move it to config"

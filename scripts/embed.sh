@@ -58,7 +58,7 @@ rust_blocks() {
 # follow TEXT: runs the commands of that block of the README in this shell.
 follow() {
     block README.md "$1" >"$work/commands"
-    source "$work/commands"
+    TMPDIR=$work source "$work/commands"
 }
 
 # cargo_command PAGE WORDS: prints the first command of the page that begins with cargo and these words.
@@ -312,6 +312,10 @@ three_nodes() {
     expect "after a crash" "Hello, ada. Visit 1, theme light." "$(<answer)"
     expect_clean_end "${nodes[0]}"
     expect_clean_end "${nodes[1]}"
+
+    follow 127.0.0.1:8082 >"$work/$1-again.log" 2>&1
+    grep -q "Hello, ada. Visit 2," "$work/$1-again.log" || fail "the login does not outlive a stop of all"
+    wait
 }
 
 flask_beside_a_node() {

@@ -102,7 +102,7 @@ start_node() {
     touch "$log"
     REPLICA__NODE__NAME=$1 REPLICA__CLUSTER__SEEDS=$2 REPLICA__CLUSTER__SECRET=$secret \
         REPLICA__NODE__LISTEN=127.0.0.1:0 REPLICA__APP__HTTP=127.0.0.1:0 \
-        REPLICA__NODE__DRAIN_GRACE=0s "${@:3}" run >>"$log" 2>&1 &
+        REPLICA__PERSISTENCE__ENABLED=false REPLICA__NODE__DRAIN_GRACE=0s "${@:3}" run >>"$log" 2>&1 &
     process=$!
     until grep -q '^ready ' "$log"; do
         if ! kill -0 "$process" || ((SECONDS > deadline)); then

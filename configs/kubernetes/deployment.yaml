@@ -59,6 +59,8 @@ spec:
             - name: REPLICA__NODE__ZONE
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+            # A stop of all pods signs everybody out.
+            - {name: REPLICA__PERSISTENCE__ENABLED, value: "false"}
           # Ten minutes to open the port. A program may first wait cluster.return_within for other nodes.
           startupProbe:
             failureThreshold: 600

@@ -60,6 +60,8 @@ spec:
             - name: REPLICA__NODE__ZONE
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
+            # A stop of all pods signs everybody out.
+            - {name: REPLICA__PERSISTENCE__ENABLED, value: "false"}
             - {name: REPLICA__RESP__LISTEN, value: "127.0.0.1:6379"}
             # [::] is IPv4 and IPv6. On a kernel without IPv6, write 0.0.0.0.
             - {name: REPLICA__APP__HTTP, value: "[::]:7002"}

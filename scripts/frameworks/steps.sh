@@ -18,7 +18,9 @@ sites_with_frameworks() {
     unset "${!REPLICA__@}" RUST_LOG
     build_sites "$@"
     # shellcheck source=/dev/null
-    source <(block README.md REPLICA__CLUSTER__SEEDS | grep ^export)
+    source <(block README.md REPLICA__CLUSTER__SEEDS | grep ^export | grep -v PERSISTENCE)
+    # Each site begins without sessions.
+    export REPLICA__PERSISTENCE__ENABLED=false
     follow REPLICA__REPLICATION__MODE
     # Long enough to see that a node drains.
     export REPLICA__NODE__DRAIN_GRACE=3s

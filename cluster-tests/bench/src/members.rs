@@ -103,6 +103,7 @@ impl Cluster {
             "node = {{ name = \"n{}\", listen = \"127.0.0.1:0\" }}\n\
              cluster = {{ secret = \"{}\", seeds = [{}] }}\n\
              replication = {{ mode = \"{}\" }}\n\
+             persistence = {{ enabled = false }}\n\
              limits = {{ memory = \"1GiB\" }}",
             self.nodes.len() + 1,
             self.secret,

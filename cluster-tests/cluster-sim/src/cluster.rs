@@ -279,6 +279,9 @@ impl Cluster {
         let mut settings = self.settings.lock().clone();
         settings.extend(self.host(node, |host| host.settings.clone()));
         settings.retain(|_, value| value != UNSET);
+        if !settings.contains_key("persistence.dir") {
+            settings.insert("persistence.enabled", false.to_string());
+        }
         let toml: String = settings.into_iter().map(line).collect();
         let network_delay = *self.network_delay.lock();
         self.network.keep_offline(node, network_delay);

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
-use test_support::program::ready_field;
+use test_support::program::{LOG_FOLDER, WITHOUT_LOGS, ready_field};
 
 use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
@@ -175,7 +175,14 @@ impl Cluster {
                 options.extend(has_fixed_members.then(|| "--fixed".into()));
                 options
             },
-        )
+        )?;
+        // Only the tests that ask for session logs get them.
+        for node in 0..self.node_count() {
+            let file = self.path(&node_name(node)).join("node.toml");
+            let text = std::fs::read_to_string(&file)?;
+            std::fs::write(file, text.replace("\ndir = \"sessions\"", ""))?;
+        }
+        Ok(())
     }
 
     /// A file or folder of the cluster: `ca`, `n1`, `n2` …
@@ -203,6 +210,10 @@ impl Cluster {
             command.arg("--config").arg(config);
         }
         command.envs(self.variables.iter().chain(&node.variables).cloned());
+        let has_log = command.get_envs().any(|(key, value)| key == LOG_FOLDER && value.is_some());
+        if !has_log && node.program.has_key("persistence.enabled")? {
+            command.envs([WITHOUT_LOGS]);
+        }
         node.process = Some(Process::start(&mut command)?);
         Ok(())
     }

@@ -12,6 +12,12 @@ use crate::process;
 /// Makes a program of `cluster-tests` run as a node.
 pub const RUN_AS_NODE: &str = "CLUSTER_TESTS_RUN_AS_NODE";
 
+/// The variable with the folder of the session logs.
+pub const LOG_FOLDER: &str = "REPLICA__PERSISTENCE__DIR";
+
+/// A node with seeds needs this variable, unless it has a [`LOG_FOLDER`].
+pub const WITHOUT_LOGS: (&str, &str) = ("REPLICA__PERSISTENCE__ENABLED", "false");
+
 /// Prefix of configuration variables. Nodes do not inherit them from the caller.
 const CONFIG_PREFIX: &str = "REPLICA__";
 
@@ -44,6 +50,13 @@ impl NodeProgram {
     /// Runs a command to its end and returns its output.
     pub fn run<A: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = A>) -> Result<String> {
         process::run(&mut self.command(args))
+    }
+
+    /// True if the program knows this key of the configuration. An earlier release may refuse it.
+    pub fn has_key(&self, key: &str) -> Result<bool> {
+        let mut check = self.command(["check"]);
+        check.env("REPLICA__RESP__LISTEN", "127.0.0.1:0").env("REPLICA__APP__HTTP", "127.0.0.1:0");
+        Ok(process::run(&mut check)?.contains(&format!("\n{key} = ")))
     }
 
     /// Creates the folders `ca`, `n1`, `n2` … of a cluster. `founders` has the QUIC addresses of the

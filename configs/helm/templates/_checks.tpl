@@ -80,7 +80,8 @@
   "REPLICA__NODE__ZONE" "Set zoneLabel instead."
   "REPLICA__NODE__LISTEN" "Remove it: the Service and the network policy expect port 7001."
   "REPLICA__NODE__NAME" "Remove it: each pod needs a name of its own."
-  "REPLICA__PERSISTENCE__DIR" "Set persistence.enabled instead." }}
+  "REPLICA__PERSISTENCE__DIR" "Set persistence.enabled instead."
+  "REPLICA__PERSISTENCE__ENABLED" "Remove it: the value persistence.enabled sets it." }}
 {{- if $values.sidecar.enabled }}
   {{- $_ := set $remedies "REPLICA__RESP__LISTEN" "Remove it: the Redis port is 127.0.0.1:6379." }}
   {{- $_ = set $remedies "REPLICA__APP__HTTP" "Remove it: the probes expect port 7002." }}

@@ -115,6 +115,9 @@
     {{- end }}
 {{- if .Values.persistence.enabled }}
 - {name: REPLICA__PERSISTENCE__DIR, value: /data/sessions}
+{{- else }}
+# A stop of all pods signs everybody out.
+- {name: REPLICA__PERSISTENCE__ENABLED, value: "false"}
 {{- end }}
 {{- include "replica.configVariables" (dict "prefix" "REPLICA" "table" .Values.config) }}
 {{- end }}

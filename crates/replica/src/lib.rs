@@ -17,24 +17,24 @@
 //!
 //! `Replica::local()` runs alone. For a cluster, start each instance with
 //! `Replica::start(Config::from_env()?)`; your handlers stay the same. Give all instances the same
-//! secret, and each other's addresses, which are called *seeds*. This runs three instances of a
-//! program `my-service` that takes its HTTP address as an argument, like the example:
+//! secret, each other's addresses, which are called *seeds*, and a folder. This runs three instances
+//! of a program `my-service` that takes its HTTP address as an argument, like the example:
 //!
 //! ```sh
 //! export REPLICA__CLUSTER__SECRET=$(openssl rand -hex 32)
 //! export REPLICA__CLUSTER__SEEDS=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+//! export REPLICA__PERSISTENCE__DIR=$(mktemp -d)
 //! export REPLICA__SESSION__COOKIE__SECURE=false
 //! for n in 1 2 3; do
 //!     REPLICA__NODE__LISTEN=127.0.0.1:700$n target/debug/my-service 127.0.0.1:808$n &
 //! done
 //! ```
 //!
-//! All three ports now show the same session, and you can kill any one instance. The third variable
+//! All three ports now show the same session, and you can kill any one instance. The last variable
 //! lets the cookies work without HTTPS, and is only for local trials.
 //!
-//! On separate machines, set only the secret and the seeds, and open UDP port 7001 between them.
-//! If all nodes stop, the sessions are gone, unless you set `persistence.dir`. The module
-//! [`config`] explains the settings.
+//! On separate machines, set only the secret, the seeds and a lasting folder, and open UDP port 7001
+//! between them. The module [`config`] explains the settings.
 //!
 //! # Cargo features
 //!

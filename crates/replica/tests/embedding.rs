@@ -140,7 +140,8 @@ async fn the_filter_for_this_crate_shows_the_warning_about_another_secret() {
     let first = start().await;
     let text = format!(
         "node = {{ name = 'n2', listen = '127.0.0.1:0' }}
-         cluster = {{ secret = '{}', seeds = ['{}'] }}",
+         cluster = {{ secret = '{}', seeds = ['{}'] }}
+         persistence.enabled = false",
         generate_secret(),
         first.local_addr()
     );

@@ -121,6 +121,7 @@ pub(super) const MISCONFIGURATIONS: &[Misconfiguration] = &[
     deploy(&[("session.cookie.host_prefix", "false"), ("session.cookie.secure", "true")]),
     deploy(&[("persistence.dir", "'other'")]),
     deploy(&[("persistence.dir", UNSET)]),
+    Misconfiguration::Invalid(&[("persistence.enabled", "false"), ("persistence.dir", "'.'")]),
     deploy(&[("persistence.max_age", "'1s'")]),
     deploy(&[("persistence.without_all_logs", "'restore'")]),
     Misconfiguration::Invalid(&[("tls.ca", "'ca.pem'")]),

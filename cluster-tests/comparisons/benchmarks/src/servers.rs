@@ -329,6 +329,7 @@ fn with_store(nodes: usize) -> Result<Servers> {
             .env("REPLICA__CLUSTER__SECRET", &secret)
             .env("REPLICA__CLUSTER__SEEDS", seeds.join(","))
             .env("REPLICA__CLUSTER__EXPECT", nodes.to_string())
+            .env("REPLICA__PERSISTENCE__ENABLED", "false")
             .env("REPLICA__NODE__LISTEN", listen);
         processes.push(Process::start(&mut node)?);
     }

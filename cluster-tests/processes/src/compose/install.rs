@@ -172,6 +172,7 @@ fn use_containers(run: &ScenarioRun<'_>, engine: &Engine, image: &[&str]) -> Res
         format!("REPLICA__CLUSTER__SEEDS={}", nodes.join(",")),
         format!("REPLICA__REPLICATION__MODE={}", run.settings.mode.name()),
         "REPLICA__CLUSTER__EXPECT=2".to_owned(),
+        "REPLICA__PERSISTENCE__ENABLED=false".to_owned(),
         "REPLICA__APP__HTTP=0.0.0.0:8080".to_owned(),
         "REPLICA__APP__CONTRACT=true".to_owned(),
     ];

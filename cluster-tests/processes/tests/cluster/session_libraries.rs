@@ -12,7 +12,7 @@ use processes::node_program::NodeProgram;
 use processes::process::Process;
 use processes::wait::{TIMEOUT, run_for, wait_for, wait_until};
 use rustix::process::Signal;
-use test_support::program::build_examples;
+use test_support::program::{WITHOUT_LOGS, build_examples};
 
 use super::program;
 
@@ -88,7 +88,7 @@ fn start(example: &str, setup: Setup<'_>) -> (Cluster, [Node; 3]) {
     let processes = [0, 1, 2].map(|node| {
         let config = cluster.path(&node_name(node)).join("node.toml");
         let mut command = application.command([config.as_os_str(), "127.0.0.1:0".as_ref()]);
-        command.env("REPLICA__NODE__DRAIN_GRACE", "0s");
+        command.env("REPLICA__NODE__DRAIN_GRACE", "0s").envs([WITHOUT_LOGS]);
         command.envs(setup.variables.iter().copied());
         Process::start(&mut command).unwrap()
     });

@@ -144,6 +144,15 @@ impl fmt::Display for NodeConfig<'_> {
                 seeds.len(),
             )?;
         }
+        if !self.args.fixed {
+            writeln!(
+                f,
+                "\n[persistence]\n\
+                 # Sessions survive a stop of all nodes in this folder. Without a disk, replace the\n\
+                 # line with enabled = false.\n\
+                 dir = \"sessions\""
+            )?;
+        }
         self.write_settings(f)
     }
 }

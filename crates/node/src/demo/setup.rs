@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 use transport::NodeName;
@@ -66,7 +66,7 @@ impl Setup {
                 http: Some(http),
             })?;
             let config = out.join(cert::NODE_CONFIG);
-            nodes.push(NodeSetup { name, http, config, variables: variables(&out) });
+            nodes.push(NodeSetup { name, http, config, variables: variables() });
         }
         Ok(Self { _folder: folder, nodes })
     }
@@ -101,13 +101,12 @@ fn http_addresses(args: &DemoArgs) -> Result<Vec<SocketAddr>> {
     addresses.map_err(|error| no_free_port(&error).into())
 }
 
-fn variables(folder: &Path) -> BTreeMap<&'static str, String> {
+fn variables() -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         ("REPLICA__SESSION__COOKIE__NAME", "demo".to_owned()),
         // The load balancer of the demo polls the nodes, so a drain need not wait for it.
         ("REPLICA__NODE__DRAIN_GRACE", "0s".to_owned()),
         ("REPLICA__LIMITS__REPAIR_INTERVAL", "1s".to_owned()),
-        ("REPLICA__PERSISTENCE__DIR", folder.join("sessions").display().to_string()),
         // A visitor who starts only some of the dead nodes should not wait for two minutes.
         ("REPLICA__CLUSTER__RETURN_WITHIN", "20s".to_owned()),
     ])

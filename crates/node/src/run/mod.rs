@@ -74,8 +74,8 @@ async fn run_node(source: Source<'_>, loaded: Loaded, app: &App) -> Result<ExitC
     let http = listener.local_addr()?;
     let replica = if is_alone {
         tracing::warn!(
-            "this node runs alone; to share its sessions, set REPLICA__CLUSTER__SECRET and \
-             REPLICA__CLUSTER__SEEDS"
+            "this node runs alone; to share its sessions, set REPLICA__CLUSTER__SECRET, \
+             REPLICA__CLUSTER__SEEDS and REPLICA__PERSISTENCE__DIR"
         );
         Replica::start_alone(config).await?
     } else {

@@ -192,11 +192,12 @@ fn check_reports_the_same_errors_as_a_start() {
 }
 
 #[test]
-fn a_generated_configuration_has_the_mode_and_cookies_for_loopback() {
+fn a_generated_configuration_has_the_mode_a_session_log_and_cookies_for_loopback() {
     let cluster = Cluster::with(2, &["--mode=primary-backup"]);
     let config =
         replica::Config::from_toml(&fs::read_to_string(cluster.config("n1")).unwrap(), "").unwrap();
     assert!(config.replication().describe_mode().contains("primary-backup"));
+    assert_eq!(config.persistence().dir, Some("sessions".into()));
     assert!(!config.session().cookie.secure);
 }
 

@@ -53,7 +53,8 @@ impl Application {
     fn start(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Self {
         let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
         let text = format!(
-            "node.listen = \"{listen}\"\n[cluster]\nseeds = {seeds:?}\nsecret = \"{secret}\""
+            "node.listen = \"{listen}\"\npersistence.enabled = false\n\
+             [cluster]\nseeds = {seeds:?}\nsecret = \"{secret}\""
         );
         let runtime = Runtime::new().unwrap();
         let config = Config::from_toml(&text, "").unwrap();

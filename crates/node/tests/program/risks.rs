@@ -11,7 +11,7 @@ use test_support::ports::free_udp_ports;
 use test_support::process::{self, Process};
 use test_support::wait::wait_until;
 
-use super::secret::{new_secret, node};
+use super::secret::{new_secret, node, with_log};
 use super::support::{exit_code, program, refused, start, wait_until_ready};
 
 fn operate(secret: &str, node: SocketAddr, args: &[&str]) -> Command {
@@ -185,7 +185,7 @@ fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
     let address = free_udp_ports(1).unwrap()[0];
     let node_with = |secret: &str| {
         let mut command = node(secret, &[address], address);
-        command.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", dir.path());
+        with_log(&mut command, dir.path()).env("REPLICA__NODE__NAME", "n1");
         command
     };
     drop(start(&mut node_with(&new_secret())));
@@ -209,7 +209,7 @@ fn an_expired_log_with_another_key_holds_no_node_back() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_udp_ports(1).unwrap()[0];
     let mut command = node(&new_secret(), &[address], address);
-    command.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", dir.path());
+    with_log(&mut command, dir.path()).env("REPLICA__NODE__NAME", "n1");
     drop(start(&mut command));
     let log = File::options().write(true).open(dir.path().join("n1/sessions.log")).unwrap();
     log.set_modified(SystemTime::now() - Duration::from_secs(2 * 3_600)).unwrap();

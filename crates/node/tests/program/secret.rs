@@ -1,11 +1,13 @@
 //! Nodes and operators that have a secret and no files.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
 use test_support::process::{self, Process, Signal};
+use test_support::program::{LOG_FOLDER, WITHOUT_LOGS};
 use test_support::wait::wait_for;
 
 use super::support::{exit_code, program, refused, run_ok, start, wait_until_ready};
@@ -21,7 +23,13 @@ pub fn node(secret: &str, seeds: &[SocketAddr], listen: SocketAddr) -> Command {
     command
         .env("REPLICA__NODE__LISTEN", listen.to_string())
         .env("REPLICA__APP__HTTP", "127.0.0.1:0");
+    command.envs([WITHOUT_LOGS]);
     command
+}
+
+/// Gives a [`node`] a session log.
+pub fn with_log<'c>(command: &'c mut Command, folder: &Path) -> &'c mut Command {
+    command.env_remove(WITHOUT_LOGS.0).env(LOG_FOLDER, folder)
 }
 
 fn status(secret: &str, node: SocketAddr) -> Command {
@@ -60,7 +68,7 @@ fn the_status_shows_who_has_a_log_and_a_pending_change_of_mode() {
     let seeds = free_udp_ports(2).unwrap();
     let logs = tempfile::tempdir().unwrap();
     let mut first = node(&secret, &[], seeds[0]);
-    first.env("REPLICA__NODE__NAME", "n1").env("REPLICA__PERSISTENCE__DIR", logs.path());
+    with_log(&mut first, logs.path()).env("REPLICA__NODE__NAME", "n1");
     let _first = start(&mut first);
     let mut second = node(&secret, &seeds, seeds[1]);
     second.env("REPLICA__NODE__NAME", "n2").env("REPLICA__REPLICATION__MODE", "primary-backup");
@@ -93,9 +101,29 @@ fn a_wrong_or_retired_secret_admits_nobody_and_is_named() {
 }
 
 #[test]
+fn a_node_with_seeds_starts_only_after_a_choice_about_persistence() {
+    let (secret, address) = (new_secret(), free_udp_ports(1).unwrap()[0]);
+    let mut run = node(&secret, &[address], address);
+    let printed = refused(run.env_remove(WITHOUT_LOGS.0));
+    for line in ["REPLICA__PERSISTENCE__DIR=/", "REPLICA__PERSISTENCE__ENABLED=false"] {
+        assert!(printed.contains(line), "{printed}");
+    }
+    let mut check = program(["check"]);
+    check.env("REPLICA__CLUSTER__SECRET", &secret).env("REPLICA__CLUSTER__SEEDS", "app");
+    assert_eq!(refused(check.env("REPLICA__APP__HTTP", "127.0.0.1:0")), printed);
+
+    // The shell of an operator has the file of the node, but not its variables.
+    let _node = start(run.envs([WITHOUT_LOGS]));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("cluster.seeds = ['{address}']")).unwrap();
+    process::run(status(&secret, address).arg("--config").arg(file.path())).unwrap();
+}
+
+#[test]
 fn check_needs_no_file_and_prints_the_mode() {
     let mut check = program(["check"]);
     check.env("REPLICA__CLUSTER__SECRET", new_secret()).env("REPLICA__CLUSTER__SEEDS", "app");
+    check.envs([WITHOUT_LOGS]);
     let printed = process::run(check.env("REPLICA__REPLICATION__MODE", "primary-backup")).unwrap();
     for part in [
         "the environment is valid",

@@ -12,7 +12,7 @@ use test_support::process::{self, Process};
 use test_support::program::ready_field;
 use test_support::wait::{TIMEOUT, wait_for, wait_until};
 
-use super::support::{Cluster, program, refused, run_ok, wait_until_ready};
+use super::support::{Cluster, edit, program, refused, run_ok, wait_until_ready};
 
 /// How an operator reaches one node.
 pub struct Operator {
@@ -164,6 +164,7 @@ fn a_silent_node_is_named() {
 #[test]
 fn a_session_that_a_restart_has_lost_is_explained() {
     let cluster = Cluster::new(1);
+    edit(&cluster.config("n1"), "dir = \"sessions\"", "enabled = false");
     let (mut nodes, http, operators) = start_all(&cluster, 1);
     let ada = Client::logged_in(http[0], "ada").unwrap();
     nodes[0].kill().unwrap();

@@ -11,12 +11,12 @@ use test_support::ports::free_udp_ports;
 use test_support::process::{Process, Signal};
 use test_support::wait::{wait_for, wait_until};
 
-use super::secret::{new_secret, node};
+use super::secret::{new_secret, node, with_log};
 use super::support::{exit_code, start, wait_until_ready};
 
 fn node_on(volume: &Path, secret: &str, seed: SocketAddr, listen: SocketAddr) -> Command {
     let mut command = node(secret, &[seed], listen);
-    command.env("REPLICA__PERSISTENCE__DIR", volume).env("REPLICA__NODE__DRAIN_GRACE", "0s");
+    with_log(&mut command, volume).env("REPLICA__NODE__DRAIN_GRACE", "0s");
     command
 }
 
@@ -57,8 +57,7 @@ fn fewer_nodes_after_a_stop_of_all_sign_nobody_out_and_undo_no_logout() {
         let start_nodes = |count: usize| {
             let spawn = |listen: &SocketAddr| {
                 let mut command = node(&secret, &addresses[..count], *listen);
-                command.env("REPLICA__PERSISTENCE__DIR", volume.path());
-                command.env("REPLICA__NODE__DRAIN_GRACE", "0s");
+                with_log(&mut command, volume.path()).env("REPLICA__NODE__DRAIN_GRACE", "0s");
                 Process::start(command.env("REPLICA__REPLICATION__MODE", mode)).unwrap()
             };
             let nodes: Vec<Process> = addresses[..count].iter().map(spawn).collect();

@@ -16,7 +16,7 @@ use super::error::{ConfigError, Fault};
 use super::secret::{self, Secrets};
 use super::source::{Layers, Text};
 use super::token_keys::{self, TokenKeyFile};
-use super::{Config, NodeSection, host, keys, node, resp, strict};
+use super::{Config, NodeSection, host, keys, node, persistence, resp, strict};
 
 const TLS_CERT: &str = "tls.cert";
 
@@ -84,12 +84,14 @@ impl Config {
     ///
     /// # Errors
     /// The certificate is for another node than `node.name`, or for a node that is not in
-    /// `cluster.members`.
+    /// `cluster.members`. Or the node has seeds, and sets neither `persistence.dir` nor
+    /// `persistence.enabled`.
     pub fn check_start(&self, certificate: &NodeName) -> Result<(), ConfigError> {
         let mut checker = Checker::new(&self.layers);
         if self.cluster.is_fixed() && self.replication.copies != Copies::All {
             checker.refuse("replication.mode", Fault::FixedMembers);
         }
+        persistence::check_is_chosen(&mut checker, &self.cluster);
         match &self.node.name {
             Some(name) if name != certificate => {
                 let certificate = certificate.clone();

@@ -131,6 +131,9 @@ impl Config {
             "limits.repair_bytes_per_second" => text(ByteSize(limits.repair_bytes_per_second)),
 
             "persistence.dir" => path(persistence.dir.as_ref()?),
+            "persistence.enabled" if self.layers.find(key).is_some() => {
+                persistence.dir.is_some().to_string()
+            }
             "persistence.max_age" => duration(persistence.max_age),
             "persistence.without_all_logs" => choice(persistence.without_all_logs),
 

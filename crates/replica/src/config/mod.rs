@@ -114,6 +114,7 @@ const KEPT_REVOCATIONS: &str = "revoked.pem";
 /// let text = format!(
 ///     "cluster.secret = '{secret}'
 ///      cluster.seeds = ['10.0.0.1', '10.0.0.2', '10.0.0.3']
+///      persistence.dir = 'sessions'
 ///      session.idle_timeout = '10m'"
 /// );
 /// let config = Config::from_toml(&text, ".")?;
@@ -155,10 +156,12 @@ impl Config {
     /// # Ok(()) }
     /// ```
     ///
-    /// Two variables are enough, the same on every node:
+    /// Three variables are enough, the same on every node:
     ///
     /// - `REPLICA__CLUSTER__SECRET`: the output of `openssl rand -hex 32` or `replica-node secret`.
     /// - `REPLICA__CLUSTER__SEEDS`: a DNS name of all nodes, or their addresses with commas.
+    /// - `REPLICA__PERSISTENCE__DIR`: a folder in which sessions survive a stop of all nodes. Without
+    ///   a disk, set `REPLICA__PERSISTENCE__ENABLED=false` instead.
     ///
     /// # Errors
     /// Same as [`load`](Self::load).

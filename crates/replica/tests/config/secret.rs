@@ -1,4 +1,4 @@
-//! Two variables configure a node, and no message shows the secret.
+//! Three variables configure a node, and no message shows the secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,8 +25,9 @@ fn accepts_tokens_of(verifier: &Config, signer: &Config) -> bool {
 }
 
 #[test]
-fn a_secret_and_seeds_are_enough() {
-    let config = with_secret(&generate_secret()).unwrap();
+fn a_secret_seeds_and_a_folder_are_enough() {
+    let config =
+        load(&[("CLUSTER__SECRET", &generate_secret()), ("PERSISTENCE__DIR", "logs")]).unwrap();
     assert_eq!(config.cluster().seeds[0].to_string(), "app.internal:7001");
     assert_eq!(config.cluster().expect, 1);
     assert_eq!(config.node().listen.to_string(), "[::]:7001");

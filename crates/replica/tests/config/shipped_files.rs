@@ -42,7 +42,7 @@ fn uncommented(text: &str) -> String {
 fn node_toml_has_every_key_and_no_other() {
     let text = uncommented(&shipped("node.toml"));
     // These exclude other keys.
-    let alternatives = ["members = ", "secret", "retired_secrets", "move_to"];
+    let alternatives = ["members = ", "secret", "retired_secrets", "move_to", "enabled = "];
     let is_kept = |line: &&str| !alternatives.iter().any(|key| line.starts_with(key));
     read(&text.lines().filter(is_kept).collect::<Vec<_>>().join("\n")).unwrap();
     let table: toml::Table = text.parse().unwrap();

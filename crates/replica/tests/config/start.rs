@@ -85,6 +85,32 @@ fn only_a_node_that_refuses_without_a_majority_must_know_the_size_of_its_cluster
     assert_eq!(start(&format!("{refuse}expect = 3")), Ok(()));
 }
 
+#[test]
+fn only_a_node_with_seeds_must_choose_a_folder_or_no_persistence() {
+    let start_with = |seeds: &str, line: &str| {
+        let text = format!("cluster = {{ name = 'shop', seeds = [{seeds}] }}\n{line}");
+        let config = Config::from_toml(&text, "");
+        config.and_then(|it| it.check_start(&"n1".parse().unwrap())).map_err(|it| it.to_string())
+    };
+    let missing = "configuration: persistence.dir is missing; add dir = \
+        \"/var/lib/my-service/sessions\" to [persistence], with a folder that outlasts this \
+        process; or enabled = false, and a stop of all nodes signs everybody out";
+    for line in ["", "persistence.max_age = '1h'", "persistence.enabled = true"] {
+        assert_eq!(start_with("'app'", line).unwrap_err(), missing, "{line}");
+    }
+    assert_eq!(
+        start_with("'app'", "persistence = { dir = 'logs', enabled = false }").unwrap_err(),
+        "configuration: persistence.enabled = false cannot be combined with persistence.dir; \
+         remove it to keep the sessions on disk, or else remove persistence.dir"
+    );
+    for keys in ["dir = 'logs'", "enabled = false", "dir = 'logs', enabled = true"] {
+        assert_eq!(start_with("'app'", &format!("persistence = {{ {keys} }}")), Ok(()), "{keys}");
+    }
+    assert_eq!(start_with("", ""), Ok(()));
+    // Fixed members.
+    assert_eq!(start("", "n1"), Ok(()));
+}
+
 /// A single node on loopback, with these further lines.
 fn alone(lines: &str, folder: &TempDir) -> Config {
     let secret = replica::config::generate_secret();

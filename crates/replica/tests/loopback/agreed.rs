@@ -223,6 +223,7 @@ fn config_with_seeds(cluster: &Cluster, number: usize, seeds: &[usize]) -> Confi
     let text = format!(
         "node = {{ listen = '{}', drain_grace = '0s' }}\n\
          cluster = {{ name = 'shop', seeds = [{}] }}\n\
+         persistence.enabled = false\n\
          tls = {{ ca = 'ca.pem', cert = 'n{number}.pem', key = 'n{number}.key' }}",
         cluster.address(number),
         seeds.join(", ")

@@ -118,8 +118,10 @@ impl Cluster {
                 self.addresses.len()
             ),
         };
+        let has_logs = self.extra.contains("persistence.dir");
         let text = format!(
             "node.listen = '{listen}'\nnode.drain_grace = '10ms'\ncluster.name = 'shop'\n{members}\n\
+             persistence.enabled = {has_logs}\n\
              tls = {{ ca = 'ca.pem', cert = 'n{number}.pem', key = 'n{number}.key' }}\n{}",
             self.extra
         );

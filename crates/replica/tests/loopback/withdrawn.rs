@@ -64,6 +64,7 @@ async fn start_node(name: &str, others: &str) -> Replica {
     let toml = format!(
         "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
          cluster.secret = '{SECRET}'
+         persistence.enabled = false
          {others}"
     );
     let config = Config::from_toml(&toml, Path::new(".")).unwrap();

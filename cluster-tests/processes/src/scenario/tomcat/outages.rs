@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use test_support::program::LOG_FOLDER;
 
 use super::faults::expect_unavailable;
 use super::site::{Browser, NODES, Site};
@@ -17,8 +18,6 @@ const VICTIM: usize = 2;
 const GUEST: &str = "nobody";
 
 const USER: &str = "get?k=user";
-
-const LOG_FOLDER: &str = "REPLICA__PERSISTENCE__DIR";
 
 pub(super) fn a_tomcat_catches_up_after_its_node_has_paused(site: &mut Site) -> Result<()> {
     let mut writes = log_in_everywhere(site, "nia")?;

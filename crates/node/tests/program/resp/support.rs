@@ -7,7 +7,7 @@ use std::process::Command;
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
 use test_support::process::Process;
-use test_support::program::ready_field;
+use test_support::program::{LOG_FOLDER, WITHOUT_LOGS, ready_field};
 use test_support::resp::{Reply, RespClient};
 use test_support::wait::wait_until;
 
@@ -91,7 +91,11 @@ pub fn cluster_commands(nodes: usize, mode: &str, variables: &[(&str, &str)]) ->
             // For `/status.json`.
             ("REPLICA__APP__CONTRACT", "true"),
         ];
-        command(&[&cluster, variables].concat())
+        let mut command = command(&[&cluster, variables].concat());
+        if variables.iter().all(|(name, _)| *name != LOG_FOLDER) {
+            command.envs([WITHOUT_LOGS]);
+        }
+        command
     };
     addresses.iter().map(node).collect()
 }
