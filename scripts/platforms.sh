@@ -101,7 +101,7 @@ start_node() {
     local log=$work/$1.log deadline=$((SECONDS + START_SECONDS_MAX))
     touch "$log"
     REPLICA__NODE__NAME=$1 REPLICA__CLUSTER__SEEDS=$2 REPLICA__CLUSTER__SECRET=$secret \
-        REPLICA__NODE__LISTEN=127.0.0.1:0 REPLICA__APP__HTTP=127.0.0.1:0 \
+        REPLICA__NODE__LISTEN=127.0.0.1:0 REPLICA__APP__HTTP=127.0.0.1:0 REPLICA__APP__EXAMPLE=true \
         REPLICA__PERSISTENCE__ENABLED=false REPLICA__NODE__DRAIN_GRACE=0s "${@:3}" run >>"$log" 2>&1 &
     process=$!
     until grep -q '^ready ' "$log"; do

@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use parking_lot::Mutex;
 use rustix::process::Signal;
 use tempfile::TempDir;
-use test_support::program::{LOG_FOLDER, WITHOUT_LOGS, ready_field};
+use test_support::program::{LOG_FOLDER, WITH_EXAMPLE, WITHOUT_LOGS, ready_field};
 
 use crate::addresses::NodeAddresses;
 use crate::node_program::NodeProgram;
@@ -105,7 +105,7 @@ impl Cluster {
         }
         let proxy = setup.proxy_seed.map(|seed| Proxy::start(&ports, seed).map(Arc::new));
         let no_grace = ("REPLICA__NODE__DRAIN_GRACE", "0s");
-        let variables = [no_grace].into_iter().chain(setup.variables.iter().copied());
+        let variables = [no_grace, WITH_EXAMPLE].into_iter().chain(setup.variables.iter().copied());
         let node = |(node, quic)| {
             let (program, variables) = (program.clone(), Vec::new());
             Node { program, variables, quic, process: None, name: Mutex::new(node_name(node)) }

@@ -18,6 +18,9 @@ pub const LOG_FOLDER: &str = "REPLICA__PERSISTENCE__DIR";
 /// A node with seeds needs this variable, unless it has a [`LOG_FOLDER`].
 pub const WITHOUT_LOGS: (&str, &str) = ("REPLICA__PERSISTENCE__ENABLED", "false");
 
+/// Lets a node serve its example site.
+pub const WITH_EXAMPLE: (&str, &str) = ("REPLICA__APP__EXAMPLE", "true");
+
 /// Prefix of configuration variables. Nodes do not inherit them from the caller.
 const CONFIG_PREFIX: &str = "REPLICA__";
 

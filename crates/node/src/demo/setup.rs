@@ -103,6 +103,7 @@ fn http_addresses(args: &DemoArgs) -> Result<Vec<SocketAddr>> {
 
 fn variables() -> BTreeMap<&'static str, String> {
     BTreeMap::from([
+        ("REPLICA__APP__EXAMPLE", "true".to_owned()),
         ("REPLICA__SESSION__COOKIE__NAME", "demo".to_owned()),
         // The load balancer of the demo polls the nodes, so a drain need not wait for it.
         ("REPLICA__NODE__DRAIN_GRACE", "0s".to_owned()),

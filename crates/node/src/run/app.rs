@@ -34,7 +34,7 @@ pub(super) struct App {
     /// Serve the plain endpoints, which have no password, beyond loopback, beside a Redis port, and
     /// for the sessions of embedding applications.
     pub(super) contract: bool,
-    /// False turns those endpoints off, whatever `contract` says.
+    /// Serve those endpoints at all. By default, only `contract` asks for them.
     pub(super) example: bool,
     /// Nobody has chosen the address, and no visitor needs it.
     pub(super) may_move: bool,
@@ -47,7 +47,7 @@ impl App {
         Ok(Self {
             http: http.unwrap_or_else(|| default_http(is_sidecar)),
             contract,
-            example: example.unwrap_or(true),
+            example: example.unwrap_or(contract),
             may_move: is_sidecar && http.is_none(),
         })
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use test_support::client::Client;
 use test_support::process::{self, Process};
-use test_support::program::WITHOUT_LOGS;
+use test_support::program::{WITH_EXAMPLE, WITHOUT_LOGS};
 use test_support::wait::{wait_for, wait_for_within};
 use transport::issue::{Ca, Validity};
 
@@ -190,6 +190,7 @@ fn with_seed<'c>(command: &'c mut Command, seed: &str) -> &'c mut Command {
         ("REPLICA__CLUSTER__SECRET", replica::config::generate_secret().as_str()),
         ("REPLICA__CLUSTER__SEEDS", seed),
         ("REPLICA__CLUSTER__EXPECT", "2"),
+        WITH_EXAMPLE,
         WITHOUT_LOGS,
         ("REPLICA__APP__HTTP", "127.0.0.1:0"),
     ])

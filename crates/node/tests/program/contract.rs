@@ -162,6 +162,20 @@ fn beyond_loopback_only_probes_and_metrics_are_served_unless_asked_for() {
 }
 
 #[test]
+fn the_example_is_served_only_if_a_key_asks_for_it() {
+    for (key, status) in [(None, 404), (Some("EXAMPLE"), 200), (Some("CONTRACT"), 200)] {
+        let cluster = Cluster::new(1);
+        let mut command = cluster.node("n1");
+        command.env_remove("REPLICA__APP__EXAMPLE");
+        command.envs(key.map(|key| (format!("REPLICA__APP__{key}"), "true")));
+        let (_node, http) = start(&mut command);
+        let status_of = |path| Client::new().get(http, path).unwrap().status;
+        assert_eq!(["/health", "/live", "/metrics"].map(status_of), [200; 3], "{key:?}");
+        assert_eq!(["/", "/login?user=u"].map(status_of), [status; 2], "{key:?}");
+    }
+}
+
+#[test]
 fn on_loopback_the_example_can_be_turned_off() {
     for contract in ["false", "true"] {
         let cluster = Cluster::new(1);

@@ -8,13 +8,16 @@ use std::process::Command;
 use tempfile::TempDir;
 use test_support::ports::free_udp_ports;
 use test_support::process::{self, Process};
-use test_support::program::{NodeProgram, ready_field};
+use test_support::program::{NodeProgram, WITH_EXAMPLE, ready_field};
 use test_support::wait::TIMEOUT;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_replica-node");
 
+/// The example site stands for the application in these tests.
 pub fn program<I: AsRef<OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
-    NodeProgram::at(PROGRAM).command(args)
+    let mut command = NodeProgram::at(PROGRAM).command(args);
+    command.envs([WITH_EXAMPLE]);
+    command
 }
 
 /// Runs a command that must succeed, and returns its output.
