@@ -1,6 +1,7 @@
 //! Strict deserialization: a fraction is not an integer, and a number is not a string. The text
-//! of an environment variable is parsed as the expected type. Outside of `[app]`, the name of a
-//! choice may have any letter case, and any separator between its words.
+//! of an environment variable is parsed as the expected type, and so is a quoted number or boolean,
+//! as templates write them. Outside of `[app]`, the name of a choice may have any letter case, and
+//! any separator between its words.
 //!
 //! The conversion of the `config` crate rounds 1.5 to 2, reads `"yes"` as 1 and an empty list in
 //! the environment as a list with one empty string, and its errors do not name the key.
@@ -126,14 +127,13 @@ impl<'a> Strict<'a> {
         is_variable(self.value).then(|| text.trim())
     }
 
-    /// The text of a variable parsed as `T`, if possible.
-    fn parsed<T: FromStr>(&self) -> Option<T> {
-        self.variable()?.parse().ok()
-    }
-
-    /// True for a string that would be a `T` without its quotes.
-    fn is_quoted<T: FromStr>(&self) -> bool {
-        matches!(&self.value.kind, ValueKind::String(text) if text.parse::<T>().is_ok())
+    /// A string parsed as the number `T`, if possible. A quoted one stays a string for a type of the
+    /// application, which may want just that.
+    fn parsed<T: FromStr>(&self, expected: &dyn Expected) -> Option<T> {
+        let ValueKind::String(text) = &self.value.kind else { return None };
+        let expected = expected.to_string();
+        let is_of_serde = plain(&expected) != expected;
+        if is_of_serde || is_variable(self.value) { text.trim().parse().ok() } else { None }
     }
 
     fn table<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
@@ -152,15 +152,11 @@ impl IntoDeserializer<'_, StrictError> for Strict<'_> {
     }
 }
 
-macro_rules! parse_variable {
+macro_rules! parse_number {
     ($($method:ident $number:ty => $visit:ident),* $(,)?) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, StrictError> {
-            match self.parsed::<$number>() {
+            match self.parsed::<$number>(&visitor) {
                 Some(number) => visitor.$visit(number),
-                // A type of the application may accept both.
-                None if self.is_quoted::<$number>() => self
-                    .deserialize_any(visitor)
-                    .map_err(|_| StrictError::new(Fault::must_be("a number, without quotes"))),
                 None => self.deserialize_any(visitor),
             }
         })*
@@ -197,7 +193,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         }
     }
 
-    parse_variable! {
+    parse_number! {
         deserialize_i8 i64 => visit_i64,
         deserialize_i16 i64 => visit_i64,
         deserialize_i32 i64 => visit_i64,

@@ -44,8 +44,8 @@ const TABLE: &[(&str, &str)] = &[
         "limits.connections_max = -1 must be a non-negative integer",
     ),
     (
-        "[limits]\nconnections_max = \"300\"\n",
-        "limits.connections_max = \"300\" must be a number, without quotes",
+        "[limits]\nconnections_max = \"1.5\"\n",
+        "limits.connections_max = \"1.5\" must be a non-negative integer",
     ),
     (
         "[session]\ncookie = { secure = \"yes\" }\n",

@@ -1,5 +1,7 @@
 //! Settings as people type them mean the same as the clean form, or are refused with the cause.
 
+use std::collections::BTreeMap;
+
 use replica::Config;
 
 use super::{CLUSTER, read, with_variables};
@@ -64,6 +66,18 @@ fn a_typed_value_means_the_same_as_its_clean_form() {
         let expected = meaning(Ok(from_file(key, clean).unwrap()));
         assert_eq!(meaning(from_file(key, typed)), expected, "{key} = {typed:?}");
     }
+}
+
+#[test]
+fn a_number_may_be_quoted() {
+    let with = |value: &str| {
+        let lines = format!("session.max_per_user = {value}\napp.port = {value}");
+        read(&format!("cluster = {{ name = 'shop', seeds = [] }}\n{lines}"))
+    };
+    let config = with("'3'").unwrap();
+    assert_eq!(config.session().max_per_user, Some(3));
+    assert_eq!(config.app::<BTreeMap<String, u16>>().unwrap()["port"], 3);
+    assert!(with("'0'").unwrap_err().to_string().contains("is out of bounds"));
 }
 
 #[test]
