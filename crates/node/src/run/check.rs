@@ -47,8 +47,9 @@ pub(crate) fn check(args: &ConfigArgs) -> Result<String> {
         identity.check_revocations(list).map_err(failed)?;
         if revocation.kept.is_none() {
             eprintln!(
-                "warning: without node.data_dir this node forgets revoked certificates when it \
-                 stops; set it, or put each new list into tls.revoked on every node"
+                "warning: without persistence.dir or node.data_dir this node forgets revoked \
+                 certificates when it stops; set one, or put each new list into tls.revoked on every \
+                 node"
             );
         }
     }

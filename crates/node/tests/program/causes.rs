@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use test_support::client::Client;
 use test_support::process::{self, Process};
 use test_support::program::{WITH_EXAMPLE, WITHOUT_LOGS};
-use test_support::wait::{wait_for, wait_for_within};
+use test_support::wait::{wait_for, wait_for_within, wait_until};
 use transport::issue::{Ca, Validity};
 
 use super::support::{Cluster, edit, program, refused, run_ok, start, wait_until_ready};
@@ -259,4 +259,20 @@ fn a_node_corrects_its_address_when_dns_is_late() {
     command.env("REPLICA__SESSION__COOKIE__SECURE", "false").env("REPLICA__CLUSTER__EXPECT", "1");
     let node = Process::start(&mut command).unwrap();
     assert_eq!(node.wait_for_error("corrected: ").unwrap(), "corrected: ok, 1");
+}
+
+#[test]
+fn a_revocation_outlives_a_full_stop_in_the_folder_of_the_sessions() {
+    let cluster = Cluster::new(2);
+    edit(&cluster.config("n1"), "data_dir = \"data\"", "");
+    cert(&cluster, "revoke", "n2");
+    let given = cluster.path("n1/revoked.pem");
+    fs::copy(cluster.path("ca/revoked.pem"), &given).unwrap();
+    let informed = Process::start(&mut cluster.node("n1")).unwrap();
+    wait_until("the list is saved", || cluster.path("n1/sessions/revoked.pem").exists()).unwrap();
+    drop(informed);
+    fs::remove_file(given).unwrap();
+
+    let nodes = ["n1", "n2"].map(|name| Process::start(&mut cluster.node(name)).unwrap());
+    nodes[1].wait_for_error("revoked").unwrap();
 }

@@ -212,5 +212,7 @@ fn check_warns_if_revocations_would_be_forgotten() {
     };
     assert_eq!(warnings(), "");
     edit(&cluster.config("n1"), "data_dir = \"data\"", "");
+    assert_eq!(warnings(), "");
+    edit(&cluster.config("n1"), "dir = \"sessions\"", "enabled = false");
     assert!(warnings().contains("tls.revoked on every node"));
 }

@@ -95,7 +95,8 @@ pub(crate) use replication::{describe_cluster, describe_copies, pending_replicat
 use source::{Layers, Text};
 pub(crate) use warnings::EMPTY_SEEDS;
 
-/// The file in `node.data_dir` with the newest revocation lists.
+/// The file with the newest revocation lists, in `node.data_dir` or else in `persistence.dir`. No
+/// folder of a node can have this name.
 const KEPT_REVOCATIONS: &str = "revoked.pem";
 
 /// The settings of a node, for [`Replica::start`](crate::Replica::start).
@@ -435,7 +436,8 @@ impl Config {
         if self.has_secret() {
             return RevocationPaths::default();
         }
-        let kept = self.node.data_dir.as_ref().map(|folder| folder.join(KEPT_REVOCATIONS));
+        let folder = self.node.data_dir.as_ref().or(self.persistence.dir.as_ref());
+        let kept = folder.map(|folder| folder.join(KEPT_REVOCATIONS));
         RevocationPaths { given: Some(self.revoked.clone()), kept }
     }
 

@@ -27,8 +27,8 @@ pub struct NodeSection {
     pub name: Option<NodeName>,
     /// Failure domain of this node, such as a rack or a data centre.
     pub zone: Option<String>,
-    /// Folder for the next start. It keeps the revocation list of certificate files. Each node needs
-    /// its own.
+    /// Folder for the next start. It keeps the revocation list of certificate files, which
+    /// `persistence.dir` does otherwise. Each node needs its own.
     pub data_dir: Option<PathBuf>,
     /// How long a draining node continues to serve, so that balancers can react.
     pub drain_grace: Duration,

@@ -114,8 +114,8 @@ pub enum RevocationError {
     /// A newer list is active, but lacks an entry of this one.
     #[error(
         "list {number} revokes a certificate that the active list {newest} does not; copy the \
-         newest list from a node's `node.data_dir` to the folder with the CA key, and revoke the \
-         certificate again"
+         newest list from a node's `node.data_dir` or `persistence.dir` to the folder with the CA \
+         key, and revoke the certificate again"
     )]
     Outdated {
         /// The number of the refused list.
