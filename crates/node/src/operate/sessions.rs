@@ -95,23 +95,32 @@ async fn end(
         handle,
     };
     let done = ask(operator, &Request::Sessions(request)).await?;
-    let mut lines = vec![match done["ended"].as_u64().unwrap_or(0) {
+    let summary = match done["ended"].as_u64().unwrap_or(0) {
         0 if is_one => {
             return Err(format!("{name} has no such session; see `sessions list`").into());
         }
         0 => no_sessions(user),
         1 => format!("ended 1 session of {name}"),
         ended => format!("ended {ended} sessions of {name}"),
-    }];
+    };
+    print(args, &done, &[summary]);
+    let mut problems: Vec<String> = items(&done["problems"]).iter().map(text).collect();
     let [got, asked] = ["acks", "acks_asked"].map(|key| done[key].as_u64().unwrap_or(0));
-    if got < asked {
-        lines.push(format!(
-            "only {got} of {asked} other nodes have confirmed it; a node that is cut off serves \
-             the user until it is connected again"
+    if got < asked && problems.is_empty() {
+        // A node misses a write some seconds before the others count it as silent.
+        let answers = ask_each(args, addresses(operator).await?, &Request::Status).await;
+        for (node, _) in answers.iter().filter(|(_, answer)| answer.is_err()) {
+            problems.push(format!("no answer from {node}"));
+        }
+        problems.push(format!(
+            "only {got} of {asked} other nodes have confirmed it; repair what `replica-node \
+             status` reports, and run this command again"
         ));
     }
-    print(args, &done, &lines);
-    Ok(())
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(format!("{name} may still be signed in\n{}", problems.join("\n")).into())
 }
 
 /// The command line has a name unless it has `--keys`.

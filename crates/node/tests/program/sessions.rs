@@ -8,7 +8,7 @@ use replica::{Config, Replica};
 use serde_json::{Value, json};
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
-use test_support::process::{self, Process};
+use test_support::process::{self, Process, Signal};
 use test_support::program::ready_field;
 use test_support::wait::{TIMEOUT, wait_for, wait_until};
 
@@ -157,8 +157,37 @@ fn a_silent_node_is_named() {
     let explained = operators[0].explain(&ada);
     assert_eq!(copies(&explained), ["current", "unknown"]);
     assert!(explained["nodes"][1]["error"].as_str().unwrap().starts_with("no answer from"));
-    let ended = operators[0].text(&["end", "--user", "ada"], "");
-    assert!(ended.contains("only 0 of 1 other nodes have confirmed it"), "{ended}");
+    expect_unconfirmed_end(&operators[0], "ended 1 session", "n2");
+}
+
+#[test]
+fn the_end_of_a_user_fails_until_a_node_that_the_others_have_removed_is_back() {
+    let cluster = Cluster::new(3);
+    let (nodes, http, operators) = start_all(&cluster, 3);
+    wait_until_connected(&http);
+    let mut ada = Client::logged_in(http[0], "ada").unwrap();
+    nodes[2].pause().unwrap();
+    expect_unconfirmed_end(&operators[0], "ended 1 session", "n3");
+    assert_eq!(ada.get(http[0], "/count").unwrap().status, 401);
+    let has_two_members = || {
+        let metrics = Client::new().get_ok(http[0], "/metrics").unwrap().body;
+        metrics.contains("\nreplica_members 2\n")
+    };
+    wait_until("n3 is removed", has_two_members).unwrap();
+    expect_unconfirmed_end(&operators[0], "has no sessions", "n3");
+    nodes[0].wait_for_error(r#"action="end-user" sessions=0 outcome="failed""#).unwrap();
+
+    nodes[2].signal(Signal::CONT).unwrap();
+    let succeeds = || process::run(&mut operators[0].command(&["end", "--user=ada"], "")).is_ok();
+    wait_until("the command succeeds", succeeds).unwrap();
+}
+
+fn expect_unconfirmed_end(operator: &Operator, summary: &str, silent: &str) {
+    let output = process::output(&mut operator.command(&["end", "--user=ada"], "")).unwrap();
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{errors}");
+    assert!(errors.contains(&format!("no answer from {silent}")), "{errors}");
+    assert!(String::from_utf8(output.stdout).unwrap().contains(summary));
 }
 
 #[test]

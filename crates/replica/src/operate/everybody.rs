@@ -130,7 +130,7 @@ impl Replica {
     }
 
     /// Why a node that has not confirmed anything may serve sessions.
-    fn nodes_out_of_reach(&self) -> Option<String> {
+    pub(super) fn nodes_out_of_reach(&self) -> Option<String> {
         let driver = &self.shared.driver;
         let progress = self.shared.progress();
         let unreachable = driver.unreachable_members();

@@ -137,7 +137,10 @@ async fn answer(
         }
     }
     let error = match &answer {
-        Ok(done) if done["acks"].as_u64() < done["acks_asked"].as_u64() => {
+        Ok(done)
+            if done["acks"].as_u64() < done["acks_asked"].as_u64()
+                || done["problems"][0].is_string() =>
+        {
             Some("not all nodes have confirmed it")
         }
         Ok(_) => None,

@@ -145,7 +145,12 @@ impl Replica {
                 let application = self.application_in(namespace.as_deref())?;
                 let outcome = application.end_for_operator(&user, handle).await;
                 let EndedAll { ended, report } = outcome.map_err(|error| error.to_string())?;
-                Ok(json!({ "ended": ended, "acks": report.got, "acks_asked": report.asked }))
+                Ok(json!({
+                    "ended": ended,
+                    "acks": report.got,
+                    "acks_asked": report.asked,
+                    "problems": Vec::from_iter(self.nodes_out_of_reach()),
+                }))
             }
             SessionRequest::Count => {
                 let driver = self.shared.driver.clone();
