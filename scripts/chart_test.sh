@@ -113,6 +113,14 @@ renders existingSecret=mine "secretKeyRef: {name: mine, key: secret}"
 omits replicas=null "replicas:"
 omits replicaCount=null "replicas:"
 renders replicas=0 "replicas: 0"
+for kind in persistence.enabled=false persistence.enabled=true zoneLabel=kubernetes.io/hostname; do
+    renders "$kind" "whenUnsatisfiable: DoNotSchedule"
+    renders "$kind" "nodeTaintsPolicy: Honor"
+    omits "$kind" ScheduleAnyway
+done
+# A machine without this label would get no pod at all.
+with "zoneLabel: rack"
+has "topologyKey: rack maxSkew: 1 whenUnsatisfiable: ScheduleAnyway"
 renders config.session.cookie.secure=false 'REPLICA__SESSION__COOKIE__SECURE, value: "false"'
 renders "$SIDECAR,config.resp.final={sess:*,session:*}" 'FINAL, value: "sess:*,session:*"'
 renders securityContext.readOnlyRootFilesystem=false "readOnlyRootFilesystem: false"

@@ -33,7 +33,10 @@ spec:
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
+          # Most pods on one machine would stop the site with it. Fewer machines than pods share them.
+          whenUnsatisfiable: DoNotSchedule
+          # A machine that is lost, cordoned or reserved must not hold the pods of the others back.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {app: my-service}
           # The pods that a rollout is about to stop do not count.

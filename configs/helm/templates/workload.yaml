@@ -53,7 +53,14 @@ spec:
         {{- range list "kubernetes.io/hostname" .Values.zoneLabel | compact | uniq }}
         - topologyKey: {{ . }}
           maxSkew: 1
+          {{- if eq . "kubernetes.io/hostname" }}
+          # Most pods on one machine would stop the site with it. Fewer machines than pods share them.
+          whenUnsatisfiable: DoNotSchedule
+          # A machine that is lost, cordoned or reserved must not hold the pods of the others back.
+          nodeTaintsPolicy: Honor
+          {{- else }}
           whenUnsatisfiable: ScheduleAnyway
+          {{- end }}
           labelSelector:
             matchLabels: {app: {{ $name }}}
           {{- if not $hasVolume }}
