@@ -59,7 +59,10 @@ pub(super) fn check(cluster: &Cluster, round_trip: Duration) -> Result<()> {
 /// The time of the second command. The default of `resp.final` covers its key.
 async fn time_of(port: Port, commands: [&str; 2], delay: Duration) -> Result<Duration> {
     tokio::time::sleep(delay).await;
-    let key = format!("2::{:064x}", fastrand::u128(..));
+    let key = format!(
+        "spring:session:sessions:00000000-0000-4000-8000-{:012x}",
+        fastrand::u128(..) >> 80
+    );
     let mut time = Duration::ZERO;
     for command in commands {
         // By then, the lease of the first command has ended.

@@ -234,10 +234,10 @@ pub(super) fn logouts(cluster: &Cluster) -> Result<()> {
             ensure!(expected.contains(&round_trips), result);
         }
     }
-    // The default of `resp.final` matches these sessions of Flask, and its marker costs nothing.
+    // The default of `resp.final` matches these sessions of Spring, and its marker costs nothing.
     for node in 0..NODES {
         let answers = cluster.call(node, async move |app| {
-            let name = format!("session:{node:042}A");
+            let name = format!("spring:session:sessions:00000000-0000-4000-8000-{node:012}");
             let mut requests = Vec::new();
             for (second, command) in (0..).zip(["SET @ ada", "DEL @", "SET @ ada", "EXISTS @"]) {
                 let commands = command.replace('@', &name);

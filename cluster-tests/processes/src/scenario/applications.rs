@@ -107,8 +107,10 @@ fn check_application(
     application: Application,
     report: &mut ScenarioReport,
 ) -> Result<String> {
-    let is_final_by_default = matches!(application, Application::Flask | Application::Rails);
-    let needs_final = matches!(application, Application::Fastapi | Application::Express);
+    let needs_final = matches!(
+        application,
+        Application::Flask | Application::Rails | Application::Fastapi | Application::Express
+    );
     let (mut cluster, ports) = prepare(run, Setup::default())?;
     start_founders(&mut cluster, NODES)?;
     let mut users = with_instances(application, &ports, |sites| {
@@ -142,7 +144,7 @@ fn check_application(
         for (user, site) in users.iter_mut().zip(sites.iter().cycle()) {
             user.visit(*site).context("after a stop of all nodes")?;
         }
-        if is_final_by_default || needs_final {
+        if needs_final {
             let after = log_out_during_slow_request(sites)?;
             ensure!(after == "nobody", "a slow request has undone a logout: {after}");
         }

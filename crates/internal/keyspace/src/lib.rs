@@ -39,7 +39,7 @@ mod types;
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use session::Time;
@@ -92,6 +92,7 @@ struct Inner<H: Host> {
     host: H,
     settings: Settings,
     is_final: Box<NameFilter>,
+    on_dropped_write: OnceLock<Box<NameListener>>,
     /// Locks for additions, chosen by key. An addition holds its lock from its read until the
     /// owners have acknowledged its write, unless that write is deferred.
     additions: Vec<Mutex<()>>,
@@ -110,6 +111,7 @@ struct Inner<H: Host> {
 }
 
 type NameFilter = dyn Fn(&[u8]) -> bool + Send + Sync;
+type NameListener = dyn Fn(&[u8]) + Send + Sync;
 
 /// Counts since the start of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -144,6 +146,7 @@ impl<H: Host> Keyspace<H> {
             host: host.clone(),
             settings,
             is_final: Box::new(is_final),
+            on_dropped_write: OnceLock::new(),
             additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: atomicity::turns::Queues::default(),
             intents: records::intents::Intents::default(),
@@ -160,6 +163,12 @@ impl<H: Host> Keyspace<H> {
         host.register(WeakKeyspace(Arc::downgrade(&inner)));
         tokio::spawn(records::sweep::run(WeakKeyspace(Arc::downgrade(&inner))));
         Ok(Self { inner, scope: Scope::default() })
+    }
+
+    /// Calls `listener` with the name of each write that is dropped after a deletion. Only the first
+    /// listener counts.
+    pub fn on_dropped_write(&self, listener: impl Fn(&[u8]) + Send + Sync + 'static) {
+        self.inner.on_dropped_write.get_or_init(|| Box::new(listener));
     }
 
     /// The counts of this node.

@@ -12,7 +12,7 @@
 //! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
 //! routing        lets the crate `migration` pass commands to a Redis instead
-//! final_names    the session keys that stay deleted by default
+//! final_names    the keys that stay deleted
 //! operators      operator commands for a node that runs alone
 //! scripts        runs Lua scripts
 //! subscriptions  channels and patterns

@@ -18,13 +18,14 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 
 use crate::budget::Budget;
+use crate::final_names::FinalNames;
 use crate::info::KeyCounts;
 use crate::limits::CLOSE_TIMEOUT;
 use crate::listener::Listener;
 use crate::metrics::{Disconnect, Metrics};
 use crate::scripts::Scripts;
 use crate::subscriptions::Subscribers;
-use crate::{connection, final_names, system};
+use crate::{connection, system};
 
 /// Open files that connections leave to the node: its log, its sockets, HTTP clients.
 const RESERVED_FILES: u64 = 128;
@@ -91,9 +92,10 @@ impl Server {
         upstream: Option<Upstream>,
     ) -> Result<Self, KeyspaceStartError> {
         let section = replica.config().resp();
-        let final_names = section.final_names.clone().unwrap_or_else(final_names::of_frameworks);
-        let final_names = Patterns::new(&final_names);
+        let final_names = Arc::new(FinalNames::new(section.final_names.as_deref()));
+        let reporter = final_names.clone();
         let keyspace = Keyspace::start(replica, move |name| final_names.matches(name))?;
+        keyspace.on_dropped_write(move |name| reporter.report_dropped_write(name));
         let migration =
             upstream.map(|upstream| Arc::new(Migration::new(replica, &keyspace, upstream)));
         if let Some(migration) = migration.as_ref().map(Arc::downgrade) {

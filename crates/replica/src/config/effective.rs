@@ -141,7 +141,7 @@ impl Config {
             "resp.password_file" => path(resp.password_file.as_ref()?),
             "resp.final" => match &resp.final_names {
                 Some(patterns) => list(patterns),
-                None => "(the sessions of Flask-Session, Rails, Spring Session and scs)".to_owned(),
+                None => "(the sessions of Spring Session)".to_owned(),
             },
             "resp.discard" => list(&resp.discard),
             "resp.wait_max" => duration(resp.wait_max),

@@ -50,6 +50,9 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn prepare_write(&self, key: Key<'_>, entry: Entry) -> Result<Entry> {
         if entry.is_write_blocked {
             count(&self.inner.writes_dropped_as_final);
+            if let Some(listener) = self.inner.on_dropped_write.get() {
+                listener(key.name);
+            }
             // Under a turn, the round trip would hold up all commands that wait for the key.
             if self.is_single_without_turn() {
                 Box::pin(self.confirm_markers(&entry)).await;

@@ -7,9 +7,10 @@ use super::support::{MODES, Node, cluster_commands, expect, start_all};
 const FINAL: &str = "REPLICA__RESP__FINAL";
 
 /// 32 bytes in base64 for URLs, as Flask-Session and scs create them.
-pub(super) const TOKEN: &str = "Zn-rGwi2FiLwXeVlP5nD77IpfJZMVr6un9oZ_2qtJrg";
+const TOKEN: &str = "Zn-rGwi2FiLwXeVlP5nD77IpfJZMVr6un9oZ_2qtJrg";
 const SHA_256: &str = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08";
-const UUID: &str = "33fdd1b6-b496-4b33-9f7d-df96679d32fe";
+pub(super) const UUID: &str = "33fdd1b6-b496-4b33-9f7d-df96679d32fe";
+pub(super) const OTHER_UUID: &str = "8c1f0e52-6a7d-4e19-b3c4-52d09a7be611";
 
 /// True if a write after the deletion of the key is dropped.
 fn stays_deleted(logout: &mut RespClient, slow_request: &mut RespClient, name: &str) -> bool {
@@ -22,22 +23,17 @@ fn is_final(node: &Node, name: &str) -> bool {
     stays_deleted(&mut node.client(), &mut node.client(), name)
 }
 
+pub(super) fn spring_session(uuid: &str) -> String {
+    format!("spring:session:sessions:{uuid}")
+}
+
 #[test]
-fn the_sessions_of_known_frameworks_stay_deleted() {
+fn the_sessions_of_spring_session_stay_deleted() {
     let node = Node::alone(&[]);
-    for name in [
-        format!("session:{TOKEN}"),
-        format!("scs:session:{TOKEN}"),
-        format!("2::{SHA_256}"),
-        format!("session:2::{SHA_256}"),
-        format!("rack:session:2::{SHA_256}"),
-        format!("spring:session:sessions:{UUID}"),
-    ] {
-        assert!(is_final(&node, &name), "{name}");
-        let shorter = &name[..name.len() - 1];
-        for other in [shorter, &format!("{name}0"), &format!("lock:{name}")] {
-            assert!(!is_final(&node, other), "{other}");
-        }
+    let name = spring_session(UUID);
+    assert!(is_final(&node, &name));
+    for other in [&name[..name.len() - 1], &format!("{name}0"), &format!("lock:{name}")] {
+        assert!(!is_final(&node, other), "{other}");
     }
 }
 
@@ -45,10 +41,12 @@ fn the_sessions_of_known_frameworks_stay_deleted() {
 fn names_that_are_used_again_can_be_written_after_their_deletion() {
     let node = Node::alone(&[]);
     for name in [
-        "session:42".to_owned(),
-        // As long as a token of Flask-Session.
-        format!("session:{}:lock", &TOKEN[..38]),
-        format!("session:{}z", &TOKEN[..42]),
+        // Flask-Session, scs and Rails write to a deleted id at a login, or beside a slow page.
+        format!("session:{TOKEN}"),
+        format!("scs:session:{TOKEN}"),
+        format!("2::{SHA_256}"),
+        format!("session:2::{SHA_256}"),
+        format!("rack:session:2::{SHA_256}"),
         // Flask-Session 0.5 keeps the id of a deleted session.
         format!("session:{UUID}"),
         // connect-redis deletes a rolling session at a late `save()`, and then stores it again.
@@ -66,12 +64,12 @@ fn names_that_are_used_again_can_be_written_after_their_deletion() {
 fn a_configured_list_replaces_the_default_and_an_empty_one_turns_it_off() {
     for (list, is_own_name_final) in [("own:*", true), ("", false)] {
         let node = Node::alone(&[(FINAL, list)]);
-        assert!(!is_final(&node, &format!("session:{TOKEN}")), "{list}");
+        assert!(!is_final(&node, &spring_session(UUID)), "{list}");
         assert_eq!(is_final(&node, "own:1"), is_own_name_final, "{list}");
     }
 }
 
-/// As in a rollout from a release whose default was the empty list.
+/// As in a rollout that changes the patterns.
 #[test]
 fn the_node_that_gets_a_logout_decides_for_all_whether_it_is_final() {
     let mut commands = cluster_commands(2, MODES[0], &[]);
@@ -79,8 +77,22 @@ fn the_node_that_gets_a_logout_decides_for_all_whether_it_is_final() {
     let nodes = start_all(&mut commands);
     let mut without = nodes[0].client();
     let mut with = nodes[1].client();
-    assert!(stays_deleted(&mut with, &mut without, &format!("session:{TOKEN}")));
-    assert!(!stays_deleted(&mut without, &mut with, &format!("scs:session:{TOKEN}")));
+    assert!(stays_deleted(&mut with, &mut without, &spring_session(UUID)));
+    assert!(!stays_deleted(&mut without, &mut with, &spring_session(OTHER_UUID)));
+    nodes[0].process.wait_for_error("a pattern of another node in resp.final").unwrap();
+}
+
+#[test]
+fn the_first_dropped_write_of_each_pattern_is_logged_without_its_key() {
+    let node = Node::alone(&[(FINAL, "unused:*,sess:*,shop:*")]);
+    expect(&mut node.client(), &[("SET unused:1 ada", "OK"), ("DEL unused:1", "1")]);
+    for name in ["sess:secret1", "sess:secret2", "shop:secret3"] {
+        assert!(is_final(&node, name));
+    }
+    node.process.wait_for_error(r#""shop:*" in resp.final"#).unwrap();
+    let log = node.process.errors();
+    assert_eq!(log.matches("dropped a write").count(), 2, "{log}");
+    assert!(log.contains(r#""sess:*" in resp.final"#) && !log.contains(":secret"), "{log}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::{
     FORWARDING, MOVE_FROM, MOVE_TO, RECORDS, assert_has, beside, expect_at, fail, fill, health,
     health_text, succeed,
 };
-use crate::resp::defaults::TOKEN;
+use crate::resp::defaults::{OTHER_UUID, UUID, spring_session};
 use crate::resp::support::{MODES, Node, cluster_commands, expect};
 
 #[track_caller]
@@ -120,8 +120,8 @@ fn a_repeated_move_drops_what_has_ended_since_the_first() {
 fn by_default_a_session_moves_there_and_back_and_its_logout_is_final() {
     let redis = Redis::start(&[]).unwrap();
     let node = Node::alone(&[(MOVE_FROM, &redis.url())]);
-    let staying = format!("session:{TOKEN}");
-    let leaving = format!("scs:session:{TOKEN}");
+    let staying = spring_session(UUID);
+    let leaving = spring_session(OTHER_UUID);
     let save_leaving = (&*format!("SET {leaving} bob"), "OK");
     let mut client = node.client();
     expect(&mut client, &[save_leaving, (&format!("DEL {leaving}"), "1")]);
