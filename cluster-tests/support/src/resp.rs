@@ -9,6 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::wait::TIMEOUT;
 
+/// The port says this instead of `LOADING`, if a repeat of the whole pipeline could do harm.
+pub const NOT_RUN: &str = "ERR the command has not run";
+
+/// The same instead of `TRYAGAIN`.
+pub const MAY_HAVE_RUN: &str = "ERR the command may have run";
+
 /// A reply in RESP2 or RESP3.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reply {
@@ -47,6 +53,11 @@ impl Reply {
     /// True for an error whose text begins with `start`.
     pub fn is_error(&self, start: &str) -> bool {
         matches!(self, Self::Error(text) if text.starts_with(start))
+    }
+
+    /// True for an error of the port which says that the command has had no effect.
+    pub fn has_not_run(&self) -> bool {
+        self.is_error("LOADING") || self.is_error(NOT_RUN)
     }
 }
 

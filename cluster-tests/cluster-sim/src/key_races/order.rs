@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use test_support::resp::{MAY_HAVE_RUN, NOT_RUN};
+
 use super::families::Step;
 use super::model::Model;
 
@@ -133,11 +135,11 @@ impl Call {
 
     /// After `TRYAGAIN`, a deletion has run, and its reply is unknown.
     pub(super) fn has_failed(&self) -> bool {
-        self.has_not_run() || self.reply.contains("-TRYAGAIN")
+        self.has_not_run() || self.reply.contains("-TRYAGAIN") || self.reply.contains(MAY_HAVE_RUN)
     }
 
     fn has_not_run(&self) -> bool {
-        self.reply.contains("-LOADING")
+        self.reply.contains("-LOADING") || self.reply.contains(NOT_RUN)
     }
 
     /// False for a read, and for a single command whose reply says that it has changed nothing.

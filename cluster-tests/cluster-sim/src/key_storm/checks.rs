@@ -200,8 +200,8 @@ impl Call {
     /// After `LOADING`, a command has not run and never will.
     fn may_precede(&self, other: &Self) -> bool {
         let is_refused = match &self.answer {
-            Some((_, Reply::Array(replies))) => replies.iter().all(|it| it.is_error("LOADING")),
-            Some((_, reply)) => reply.is_error("LOADING"),
+            Some((_, Reply::Array(replies))) => replies.iter().all(Reply::has_not_run),
+            Some((_, reply)) => reply.has_not_run(),
             None => false,
         };
         !is_refused && !other.precedes(self)

@@ -244,9 +244,7 @@ impl Call {
 
     /// True for a command that must not run twice.
     pub fn adds(&self) -> bool {
-        use KeyCommand::{AddDecimal, AddInteger};
-        matches!(self.command, Command::Key(_, AddInteger(..) | AddDecimal(..)))
-            || self.command.script().is_some()
+        self.command.adds() || self.command.script().is_some()
     }
 
     fn deleted_names(&self) -> &[Bytes] {

@@ -125,6 +125,13 @@ impl Client {
         self.reply(&self.shared.metrics.refuse(refusal));
     }
 
+    /// Call it for each piece of input that was parsed, before its request. `has_more` says that the
+    /// client has probably sent more.
+    pub(crate) fn handle_input(&mut self, has_more: bool) {
+        let is_answered = self.is_done() && self.transaction.is_none();
+        self.pipeline.batch.handle_input(is_answered, has_more);
+    }
+
     /// Takes a request. Call it only while the client [has room](Self::has_room).
     pub(crate) fn handle_request(&mut self, request: Request) {
         let size = request.size() + size_of::<Waiting>();
@@ -146,6 +153,9 @@ impl Client {
         }
         if let Some(name) = command.as_ref().err().and_then(CommandError::missing_command) {
             self.shared.metrics.count_unknown_command(name);
+        }
+        if command.as_ref().is_ok_and(Command::is_unrepeatable) {
+            self.pipeline.batch.handle_unrepeatable();
         }
         let waiting = Waiting { command, request: original, size, part: None };
         if let Some(transaction) = &mut self.transaction
@@ -277,6 +287,7 @@ impl Client {
             request.map(|request| Call { database, protocol, request, command: command.clone() });
         let keys = keys.unwrap_or_else(|| self.new_handle());
         let confirmation = Some(execute::confirmation(self.shared.clone(), keys.clone(), &command));
+        let is_unrepeatable = command.is_unrepeatable();
         let work = execute::work(self.shared.clone(), keys, database, command, part.clone());
         let mut work = match self.shared.migration.as_ref().zip(call) {
             Some((migration, call)) => {
@@ -287,7 +298,8 @@ impl Client {
         if !self.shared.agreement.serves() {
             work = routing::guard(self.shared.clone(), work);
         }
-        self.pipeline.submit(Job { name, further_names, size, protocol, work, confirmation });
+        let job = Job { name, further_names, size, protocol, work, confirmation, is_unrepeatable };
+        self.pipeline.submit(job);
     }
 
     /// The keys for one command or transaction. A move relies on finished commands, so it defers nothing.

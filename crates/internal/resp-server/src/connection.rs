@@ -163,7 +163,11 @@ impl Connection {
         if rest.is_empty() || !self.client.has_room() {
             return false;
         }
-        match self.parser.parse(&mut rest, self.client.command_bytes_max()) {
+        let parsed = self.parser.parse(&mut rest, self.client.command_bytes_max());
+        // A read that has filled the buffer has probably left input in the socket.
+        let has_more = !rest.is_empty() || unparsed.end == input.len();
+        self.client.handle_input(has_more || matches!(parsed, Ok(None)));
+        match parsed {
             Ok(None) => {}
             Ok(Some(request)) => {
                 self.client.handle_request(request);

@@ -81,9 +81,8 @@ pub(crate) async fn run(
 }
 
 pub(crate) fn confirmation(shared: Arc<Shared>, keys: Keyspace, command: &Command) -> Confirmation {
-    use KeyCommand::{AddDecimal, AddInteger};
     let is_script = command.script().is_some();
-    let adds = matches!(command, Command::Key(_, AddInteger(..) | AddDecimal(..)));
+    let adds = command.adds();
     Box::pin(async move {
         keys.confirm_edits().await.err()?;
         let error = if adds { KeyspaceError::Uncertain } else { KeyspaceError::Unavailable };

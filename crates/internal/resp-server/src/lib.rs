@@ -9,6 +9,7 @@
 //! connection     reads and writes one socket, within the limits
 //! client         one client's state: AUTH, SELECT, MULTI; decides what a command does
 //! pipeline       runs commands for different names at once, and keeps the replies in order
+//! repeats        keeps an error from inviting a repeat that would count twice
 //! transactions   the turns and expiries that the commands after MULTI need
 //! execute        commands for keys → calls of the keyspace → replies
 //! routing        lets the crate `migration` pass commands to a Redis instead
@@ -38,6 +39,7 @@ mod metrics;
 mod operators;
 mod pipeline;
 mod refusals;
+mod repeats;
 mod routing;
 mod scripts;
 mod server;

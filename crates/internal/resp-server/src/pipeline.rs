@@ -14,6 +14,7 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use resp::{Protocol, Reply};
 
 use crate::limits::{BUFFERED_BYTES_MAX, IN_FLIGHT_MAX, READ_BYTES, SHORT_REPLY_BYTES_MAX};
+use crate::repeats::Batch;
 
 /// What a command takes in memory besides its arguments and its future: entries in the queues.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
@@ -35,6 +36,8 @@ pub(crate) struct Job {
     pub(crate) protocol: Protocol,
     pub(crate) work: BoxFuture<'static, Reply>,
     pub(crate) confirmation: Option<Confirmation>,
+    /// True if the [`Batch`] has been told that this command must not run twice.
+    pub(crate) is_unrepeatable: bool,
 }
 
 impl Job {
@@ -44,7 +47,15 @@ impl Job {
         protocol: Protocol,
         work: BoxFuture<'static, Reply>,
     ) -> Self {
-        Self { name, further_names: Vec::new(), size, protocol, work, confirmation: None }
+        Self {
+            name,
+            further_names: Vec::new(),
+            size,
+            protocol,
+            work,
+            confirmation: None,
+            is_unrepeatable: false,
+        }
     }
 }
 
@@ -66,10 +77,12 @@ struct Ticket {
     reply_bytes: usize,
     protocol: Protocol,
     confirmation: Option<Confirmation>,
+    is_unrepeatable: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Pipeline {
+    pub(crate) batch: Batch,
     /// Replies that are next in order.
     output: Vec<u8>,
     /// How much of `output` is sent.
@@ -233,9 +246,11 @@ impl Pipeline {
     /// A read is ready at once on a node that has the key. Its reply then counts before the next
     /// command begins.
     fn start(&mut self, number: u64, job: Job) {
-        let Job { name, further_names, size, protocol, mut work, confirmation } = job;
+        let Job { name, further_names, size, protocol, mut work, confirmation, is_unrepeatable } =
+            job;
         let names = Some((name, further_names));
-        let ticket = Ticket { number, names, size, reply_bytes: 0, protocol, confirmation };
+        let ticket =
+            Ticket { number, names, size, reply_bytes: 0, protocol, confirmation, is_unrepeatable };
         match (&mut work).now_or_never() {
             Some(reply) => self.finish(ticket, reply),
             None => self.running.push(join(ready(ticket), work)),
@@ -274,7 +289,8 @@ impl Pipeline {
             };
             reply = error.unwrap_or(reply);
         }
-        let Ticket { number, size, reply_bytes, protocol, .. } = ticket;
+        let Ticket { number, size, reply_bytes, protocol, is_unrepeatable, .. } = ticket;
+        let reply = self.batch.handle_reply(reply, is_unrepeatable);
         self.commands_bytes -= size;
         self.replies_bytes -= reply_bytes;
         if number > self.first {

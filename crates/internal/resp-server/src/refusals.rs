@@ -88,7 +88,8 @@ pub(crate) enum Effect {
 }
 
 impl Effect {
-    /// Clients repeat a command after `LOADING`, some also after `TRYAGAIN`, and none after `ERR`.
+    /// Clients repeat a command after `LOADING`, some also after `TRYAGAIN`, and none after `ERR`. They
+    /// also repeat its neighbours, so [`repeats`](crate::repeats) has the last word.
     const fn code(self) -> &'static str {
         match self {
             Self::Nothing => "LOADING",

@@ -75,6 +75,23 @@ impl Command {
         )
     }
 
+    /// True if the command adds to a number or a string, so that a second run would add again.
+    #[must_use]
+    pub fn adds(&self) -> bool {
+        use KeyCommand::{AddDecimal, AddInteger, Append};
+        // Spring Session appends nothing, to create a key.
+        matches!(self, Self::Key(_, AddInteger(..) | AddDecimal(..)))
+            || matches!(self, Self::Key(_, Append(value)) if !value.is_empty())
+    }
+
+    /// True if a second run could have another effect than to leave things as the first has.
+    #[must_use]
+    pub fn is_unrepeatable(&self) -> bool {
+        self.adds()
+            || self.script().is_some()
+            || matches!(self, Self::Keyspace(KeyspaceCommand::Publish(..)))
+    }
+
     /// The script of `EVAL` or `EVALSHA`.
     #[must_use]
     pub fn script(&self) -> Option<&Script> {

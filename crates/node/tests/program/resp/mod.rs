@@ -21,6 +21,7 @@ mod operators;
 #[cfg(target_os = "linux")]
 mod pauses;
 mod races;
+mod repeats;
 mod sandbox;
 mod scripts;
 mod spring;

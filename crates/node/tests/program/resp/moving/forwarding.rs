@@ -57,6 +57,7 @@ fn while_redis_is_down_commands_fail_and_no_key_is_called_absent() {
     expect(&mut client, &[("SET sess:1 ada", "OK")]);
     redis.process.kill().unwrap();
     expect(&mut client, &[("GET sess:1", "-LOADING"), ("DEL sess:1", "-TRYAGAIN")]);
+    expect(&mut client, &[("APPEND log x", "-ERR the addition may or may not count")]);
     assert!(!client.run("GET sess:1").unwrap().to_string().contains("remove resp.move_from"));
     let redis = Redis::start_at(redis.address, &[]).unwrap();
     expect_at(redis.address, &[("SET sess:1 bob", "OK")]);
