@@ -17,6 +17,7 @@ final class Browser {
             HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
     final Map<String, String> cookies = new ConcurrentHashMap<>();
+    final Map<String, String> headers = new ConcurrentHashMap<>();
     HttpClient client = HTTP_1;
 
     private final String path;
@@ -73,6 +74,7 @@ final class Browser {
         if (page.startsWith("j_security_check")) {
             request.POST(HttpRequest.BodyPublishers.noBody());
         }
+        headers.forEach(request::header);
         StringJoiner header = new StringJoiner("; ");
         cookies.forEach((name, value) -> header.add(name + "=" + value));
         if (header.length() > 0) {

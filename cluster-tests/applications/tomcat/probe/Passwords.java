@@ -11,9 +11,45 @@ import org.apache.catalina.Valve;
 import org.apache.catalina.authenticator.FormAuthenticator;
 import org.apache.catalina.authenticator.SingleSignOn;
 import org.apache.catalina.util.ServerInfo;
+import org.springframework.security.core.Authentication;
+import org.springframework.security.core.AuthenticationException;
+import org.springframework.security.web.savedrequest.DefaultSavedRequest;
 
 /** No password reaches a node. On Tomcat 9, the realm puts the user's password into the principal. */
 final class Passwords {
+    private static final class Login implements Authentication {
+        private static final long serialVersionUID = 1L;
+        private final String password;
+
+        Login(String password) {
+            this.password = password;
+        }
+
+        @Override
+        public Object getCredentials() {
+            return password;
+        }
+
+        @Override
+        public String toString() {
+            return "login with " + getCredentials();
+        }
+    }
+
+    private static final class Failure extends AuthenticationException {
+        private static final long serialVersionUID = 1L;
+
+        Failure(String reason, Failure cause) {
+            super(reason, cause);
+            request = new Login(PASSWORD);
+        }
+
+        @Override
+        public String toString() {
+            return getMessage();
+        }
+    }
+
     private static final int A = Pair.A;
     private static final int B = Pair.B;
     private static final String PASSWORD = "secret";
@@ -41,9 +77,11 @@ final class Passwords {
         check("single sign-on that asks the realm again needs no stored password", () -> signOn(true));
         check("an authenticator without its cache needs no stored password", this::withoutCache);
         check("a failed login of Spring Security stores no password", this::failedLogin);
+        check("a login of Spring Security that has not failed is shared whole", this::successfulLogin);
+        check("the request that a form login saves stores no password", this::savedByTomcat);
+        check("the request that Spring Security saves stores no password", this::savedBySpring);
         check("the switch copies no password of a login", () -> switchOver("names"));
-        check("the switch copies no password of a failed login",
-                () -> switchOver("set:" + FAILED_LOGIN + ":" + PASSWORD));
+        check("the switch copies no password of a failed login", () -> switchOver("page:fail"));
         Probe.check("a session that was stored with its password opens", this::storedPassword);
     }
 
@@ -129,16 +167,49 @@ final class Passwords {
         Probe.expect("ada", browser.get(A, "account"));
     }
 
-    /** The login page on the same Tomcat still shows the error. */
+    private static Application.Page failWith(String reason) {
+        return (session, steps) ->
+                session.setAttribute(FAILED_LOGIN, new Failure(reason, new Failure("cause", null)));
+    }
+
+    /** The login form shows the latest reason on each Tomcat. */
     private void failedLogin() throws Exception {
+        Site site = deploy(context -> {});
+        Browser browser = site.browser();
+        for (String reason : List.of("Bad credentials", "Locked")) {
+            site.addPage("fail", failWith(reason));
+            browser.run(A, "create page:fail");
+            Probe.expect(reason, browser.run(B, "get:" + FAILED_LOGIN));
+            Probe.expect(reason, browser.run(A, "get:" + FAILED_LOGIN));
+        }
+        browser.run(B, "remove:" + FAILED_LOGIN);
+        Probe.expect("[]", browser.run(A, "names"));
+    }
+
+    private void successfulLogin() throws Exception {
+        Browser browser = deploy(context -> {}).browserWith("context", List.of(new Login("nothing")));
+        Probe.expect("[login with nothing]", browser.run(B, "get:context"));
+    }
+
+    private void savedByTomcat() throws Exception {
         Browser browser = deploy(context -> {}).browser();
-        browser.run(A, "create set:theme:dark set:" + FAILED_LOGIN + ":" + PASSWORD);
-        Probe.expect("[theme]", browser.run(B, "names"));
-        Probe.expect(PASSWORD, browser.run(A, "get:" + FAILED_LOGIN));
+        browser.headers.put("Authorization", "Bearer " + PASSWORD);
+        browser.headers.put("X-Order", "tea-for-two");
+        browser.signIn(A, B);
+        Probe.require(sent.indexOf("tea-for-two") >= 0, "the other headers are not shared");
+    }
+
+    private void savedBySpring() throws Exception {
+        Object saved = new DefaultSavedRequest().with("accept", "text/html")
+                .with("authorization", PASSWORD).with("PROXY-AUTHORIZATION", PASSWORD);
+        Browser browser = deploy(context -> {}).browserWith("saved", saved);
+        Probe.expect("[text/html] null", browser.run(B, "get:saved"));
+        Probe.expect("[text/html] [" + PASSWORD + "]", browser.run(A, "get:saved"));
     }
 
     private void switchOver(String steps) throws Exception {
         Site copying = new Switches(delta, ours).restartWithValve(delta.deploy(), relay());
+        copying.addPage("fail", failWith("Bad credentials"));
         Browser browser = copying.browser().signIn(A, A);
         browser.run(A, steps + " set:theme:dark");
         Browser switched = browser.copyFor(ours.deploy(copying.path, context -> {}));

@@ -51,9 +51,6 @@ final class Fields {
     /** Begins the name of the attribute that closes this Tomcat's WebSockets after a logout. */
     private static final String WEBSOCKET_ATTRIBUTE = "org.apache.tomcat.websocket.";
 
-    /** Spring Security keeps a failed login here, with the password that the user has typed. */
-    private static final String FAILED_LOGIN_ATTRIBUTE = "SPRING_SECURITY_LAST_EXCEPTION";
-
     private Fields() {}
 
     /** False for the bookkeeping, and for the fields of later releases. */
@@ -64,7 +61,7 @@ final class Fields {
 
     /** True for the name of an attribute that never leaves its Tomcat. */
     static boolean isLocalAttribute(String name) {
-        return name.startsWith(WEBSOCKET_ATTRIBUTE) || name.equals(FAILED_LOGIN_ATTRIBUTE);
+        return name.startsWith(WEBSOCKET_ATTRIBUTE);
     }
 
     /** The name of an attribute or a note. */

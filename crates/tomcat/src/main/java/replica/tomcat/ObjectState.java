@@ -244,7 +244,7 @@ final class ObjectState {
         return Externalizable.class.isAssignableFrom(type) || writesItself(type.getSuperclass());
     }
 
-    private static <T> ClassValue<T> cached(Function<Class<?>, T> property) {
+    static <T> ClassValue<T> cached(Function<Class<?>, T> property) {
         return new ClassValue<>() {
             @Override
             protected T computeValue(Class<?> type) {

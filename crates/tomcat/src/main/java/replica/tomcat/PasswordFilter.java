@@ -7,8 +7,9 @@ import java.util.List;
 import org.apache.catalina.realm.GenericPrincipal;
 
 /**
- * Keeps the passwords in Tomcat 9's principals out of one serialisation. The principals themselves
- * stay as they are, because a realm may check later logins against them.
+ * Keeps the passwords in Tomcat 9's principals, and in Spring Security's failed login, out of one
+ * serialisation. The objects themselves stay as they are, because a realm may check later logins
+ * against a principal.
  */
 final class PasswordFilter {
     /** Both are null from Tomcat 10.1 on, whose principals have no password. */
@@ -16,10 +17,25 @@ final class PasswordFilter {
     private static final Field IN_PROXY =
             findField(GenericPrincipal.class.getName() + "$SerializablePrincipal");
 
-    private final List<String> passwords = new ArrayList<>(0);
+    private static final ClassValue<Boolean> IS_FAILED_LOGIN = ObjectState.cached(
+            type -> isA(type, "org.springframework.security.core.AuthenticationException"));
 
-    /** Takes each part of a value, and returns the object to write for it. */
+    /** Such an object has what the user has typed. The form needs only the reason of a failure. */
+    private static final ClassValue<Boolean> IS_LOGIN = ObjectState.cached(
+            type -> isA(type, "org.springframework.security.core.Authentication"));
+
+    private final List<String> passwords = new ArrayList<>(0);
+    private final boolean isFailedLogin;
+
+    PasswordFilter(Object value) {
+        isFailedLogin = value != null && IS_FAILED_LOGIN.get(value.getClass());
+    }
+
+    /** Takes each part of the value, and returns the object to write for it. */
     Object apply(Object part) {
+        if (isFailedLogin && IS_LOGIN.get(part.getClass())) {
+            return null;
+        }
         try {
             if (IN_PROXY != null && IN_PROXY.getDeclaringClass().isInstance(part)) {
                 // Tomcat has created the proxy for this serialisation.
@@ -46,6 +62,12 @@ final class PasswordFilter {
                 && Arrays.stream(principal.getRoles()).noneMatch(role -> role == password)) {
             passwords.add(password);
         }
+    }
+
+    /** Compares names, because the classes of an application are out of our reach. */
+    private static boolean isA(Class<?> type, String name) {
+        return type != null && (type.getName().equals(name) || isA(type.getSuperclass(), name)
+                || Arrays.stream(type.getInterfaces()).anyMatch(parent -> isA(parent, name)));
     }
 
     private static Field findField(String className) {

@@ -42,7 +42,8 @@ final class ValueCodec {
     /** The visitor gets each part of the value first, and returns the object to write for it. */
     static byte[] write(Object value, UnaryOperator<Object> visitor) throws IOException {
         ByteArrayOutputStream bytes = new ByteArrayOutputStream();
-        PasswordFilter passwords = new PasswordFilter();
+        PasswordFilter passwords = new PasswordFilter(value);
+        SavedRequestFilter headers = new SavedRequestFilter();
         try (ObjectOutputStream output = new ObjectOutputStream(bytes) {
             {
                 enableReplaceObject(true);
@@ -50,7 +51,7 @@ final class ValueCodec {
 
             @Override
             protected Object replaceObject(Object part) {
-                return part == null ? null : passwords.apply(visitor.apply(part));
+                return part == null ? null : passwords.apply(headers.apply(visitor.apply(part)));
             }
         }) {
             output.writeObject(value);
