@@ -71,8 +71,6 @@ final class Comparisons {
         both("a real worker thread fails no poll", 0, Comparisons::failedPolls);
         both("an old version stays while it has a session", "ada true false", Comparisons::oldVersion);
         both("a value that cannot be serialised stays", "[1] 1", pair -> keeps(pair, "inner:x:1", "get"));
-        both("a value of 2 MB stays", "2000000 1", pair -> keeps(pair, "fill:x:2000000", "length"));
-        both("a value of 9 MB stays", "9000000 1", pair -> keeps(pair, "fill:x:9000000", "length"));
         both("one object in two attributes stays one", "true [1, 2] true false", Comparisons::twins);
         both("a running request gets an attribute from elsewhere", "here", Comparisons::waiting);
         both("a failover changes the route", "a b ada b ada a", Comparisons::failover);
@@ -119,7 +117,7 @@ final class Comparisons {
         differ(name, expected, expected, story);
     }
 
-    private void differ(String name, Object withDelta, Object withOurs, Story story) {
+    void differ(String name, Object withDelta, Object withOurs, Story story) {
         Probe.check(name + " (DeltaManager)", () -> Probe.expect(withDelta, story.tell(delta)));
         Probe.check(name, () -> Probe.expect(withOurs, story.tell(ours)));
     }
@@ -455,7 +453,10 @@ final class Comparisons {
         List<String> lines = new CopyOnWriteArrayList<>();
         Logger log = Logger.getLogger(site.contexts.get(A).getLogName());
         log.setFilter(line -> lines.add(line.getMessage()));
-        site.browser().run(A, "create inner:socket:1 fill:report:2000000 set:theme:dark");
+        site.addPage("report", (session, steps) -> {
+            ((Application.Badge) session.getAttribute("report")).items.add("x".repeat(2_000_000));
+        });
+        site.browser().run(A, "create inner:socket:1 badge:report:1 page:report set:theme:dark");
         lines.removeIf(line -> !line.contains("stays on this Tomcat"));
         String text = lines.toString();
         Probe.require(lines.size() == 2 && text.contains("socket") && text.contains("report"), text);

@@ -63,6 +63,7 @@ public final class Probe {
         new NextClicks(delta, ours).run();
         new ManagerApplication(delta, ours).run();
         new Switches(delta, ours).run();
+        new Sizes(delta, ours).run();
         new Passwords(delta, ours).run();
         if (arguments.length > 4) {
             new Upgrades(Pair.withJars(folder, nodes, Pair.load(arguments[4]), jar)).run();

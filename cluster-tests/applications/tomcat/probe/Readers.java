@@ -223,9 +223,9 @@ final class Readers {
             String length = browser.run(A, steps + " length:x");
             Probe.await(steps, () -> browser.run(B, "length:x get:y").equals(length + " [2]"));
         }
-        browser.run(A, "add:x:5 again:x");
-        browser.run(A, "page:grow again:x");
-        Probe.await("the old value goes", () -> browser.run(B, "get:x get:y").equals("null [2]"));
+        String length = browser.run(A, "add:x:5 again:x length:x");
+        Probe.expect("IllegalArgumentException", browser.run(A, "page:grow again:x"));
+        Probe.await("the old value stays", () -> browser.run(B, "length:x get:y").equals(length + " [2]"));
     }
 
     private void switchedOff() throws Exception {

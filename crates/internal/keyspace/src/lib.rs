@@ -171,6 +171,13 @@ impl<H: Host> Keyspace<H> {
         self.inner.on_dropped_write.get_or_init(|| Box::new(listener));
     }
 
+    /// The largest size of a string or a hash, by the lowest of the settings that limit it.
+    #[must_use]
+    pub fn key_bytes_max(&self) -> usize {
+        let Settings { key_bytes_max, frame_bytes_max, session_limits, .. } = self.inner.settings;
+        key_bytes_max.min(frame_bytes_max / 2).min(session_limits.for_records().session_bytes_max)
+    }
+
     /// The counts of this node.
     #[must_use]
     pub fn counts(&self) -> KeyspaceCounts {

@@ -122,6 +122,8 @@ pub(crate) fn settings(shared: &Shared, patterns: &[Bytes]) -> Reply {
         ("databases", DATABASES.to_string()),
         ("maxclients", shared.connections_max.to_string()),
         ("maxmemory-policy", shared.replica.config().resp().maxmemory_policy.to_string()),
+        // Our manager for Tomcat reads it, to refuse an attribute before the page has succeeded.
+        ("proto-max-bulk-len", shared.keyspace.key_bytes_max().to_string()),
         // Datadog's check reads it. The slow log keeps no entries.
         ("slowlog-max-len", "0".to_owned()),
     ];

@@ -109,12 +109,16 @@ pub(super) fn a_value_that_cannot_be_stored_stays_on_its_tomcat(site: &mut Site)
     let is_clear = response.body.contains("Non-serializable attribute [cart]");
     ensure!(response.status == 500 && is_clear, "a plain object: {response:?}");
     browser.expect_everywhere("get?k=cart", "[]")?;
+    for bytes in [1_500_000, 9_000_000] {
+        let response = browser.get(0, &format!("fill?v={bytes}&k=cart"))?;
+        let is_clear = response.body.contains("attribute [cart] is too large");
+        ensure!(response.status == 500 && is_clear, "{bytes} bytes: {response:?}");
+        browser.expect_everywhere("get?k=cart", "[]")?;
+    }
 
     for (path, name, start, cause) in [
         ("objects?", "list", "[java.lang.Object", "NotSerializableException: java.lang.Object"),
         ("break?v=x&", "cart", "[x]", "NotSerializableException: java.lang.Object"),
-        ("fill?v=1500000&", "large", "xxx", "too large"),
-        ("fill?v=9000000&", "huge", "xxx", "too large"),
     ] {
         browser.text(0, &format!("{path}k={name}"))?;
         // The cart has changed in place, which takes no attribute away.

@@ -31,6 +31,7 @@ fn clients_get_what_their_handshakes_need() {
             ("RESET", "RESET"),
             ("GET name", "zero"),
             ("CONFIG GET databases", "[databases 16]"),
+            ("CONFIG GET proto-max-bulk-len", "[proto-max-bulk-len 1310720]"),
             ("QUIT", "OK"),
         ],
     );

@@ -67,7 +67,7 @@ final class ReplicaSession extends StandardSession {
             String field = Fields.ATTRIBUTE + name;
             if (!isValid || owner.getNotifyBindingListenerOnUnchangedValue()
                     || !sync.skipsCall(field, value)) {
-                sync.call(field, value, () -> super.setAttribute(name, value, notify));
+                sync.callIfItFits(field, value, () -> super.setAttribute(name, value, notify));
             } else if (notify && owner.getNotifyAttributeListenerOnUnchangedValue()) {
                 new Replay(this, owner).tellRepeatedCall(name, value);
             }

@@ -4,6 +4,7 @@ import static replica.tomcat.StoredValue.identityIn;
 import static replica.tomcat.StoredValue.withIdentity;
 
 import java.io.IOException;
+import java.io.Serializable;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
@@ -99,6 +100,22 @@ final class SessionContent {
         }
     }
 
+    /** The mark of one call. */
+    private static final class Call {
+        /** The size of its value at that time; 0 if that is unknown. */
+        final int bytes;
+
+        Call(int bytes) {
+            this.bytes = bytes;
+        }
+    }
+
+    /** What the node counts for a field besides its name and its object, with the identity. */
+    private static final int FIELD_OVERHEAD_BYTES = 64;
+
+    /** Room for the fields that are no content, such as the markers of a few Tomcats. */
+    private static final int BOOKKEEPING_BYTES = 1_024;
+
     /** Stands for the bytes of a value that another thread is changing, or has locked. */
     private static final byte[] BUSY = {};
 
@@ -182,13 +199,51 @@ final class SessionContent {
         }
     }
 
-    void endCall(String field) {
+    void endCall(String field, int bytes) {
         synchronized (inUse) {
-            pending.put(field, new Object());
+            pending.put(field, new Call(bytes));
             calls.remove(field);
             inUse.replace(field, session.valueOf(field));
             use(field);
         }
+    }
+
+    /** The size of a value for a call; 0 if the value stays on this Tomcat, or is locked. */
+    int measure(String field, Object value) {
+        if (!(value instanceof Serializable) || session.isFiltered(field, value)) {
+            return 0;
+        }
+        byte[] bytes = serialiseSafely(new Change(field, null, null, value), ObjectState.OPAQUE);
+        return bytes == null ? 0 : bytes.length;
+    }
+
+    /** The size of a field on the node, once the calls so far are stored. */
+    int sizeOf(String field) {
+        Object mark = pending.get(field);
+        if (mark instanceof Call) {
+            return ((Call) mark).bytes;
+        }
+        Field known = fields.get(field);
+        return known == null || known.stored == null ? 0 : known.stored.length;
+    }
+
+    /** About the size of the session on the node, if one more call gives a field these bytes. */
+    long sizeWith(String changed, int bytes) {
+        Set<String> all = new HashSet<>(fields.keySet());
+        all.addAll(pending.keySet());
+        all.add(changed);
+        long size = BOOKKEEPING_BYTES;
+        for (String field : all) {
+            size += FIELD_OVERHEAD_BYTES + field.length() + (field.equals(changed) ? bytes : sizeOf(field));
+        }
+        return size;
+    }
+
+    /** What {@link #revert} needs to give a field and its aliases their stored values again. */
+    List<Change> findChangesToUndo(String field) {
+        List<Change> changes = findChanges(List.of(field));
+        changes.forEach(change -> change.needsWrite = true);
+        return changes;
     }
 
     Set<String> pending() {
@@ -493,7 +548,7 @@ final class SessionContent {
     }
 
     private static boolean isCall(Object mark) {
-        return mark != null && mark != RETRY;
+        return mark instanceof Call;
     }
 
     private static boolean hasIdentity(String field, Object value) {

@@ -34,8 +34,8 @@ final class SessionRecord {
     /** Reading a session of up to this size costs less than asking first whether it has changed. */
     private static final int SMALL_BYTES_MAX = 1_024;
 
-    /** The highest value of resp.key_bytes_max. Far beyond that, the port would just disconnect. */
-    private static final int WRITE_BYTES_MAX = 2 << 20;
+    /** Far beyond this size, the port would just disconnect. */
+    private static final int WRITE_BYTES_MAX = SessionStore.SIZE_LIMIT_MAX;
 
     /** A login changes the id twice, and each failover once. The ids of routes can form a circle. */
     private static final int MOVES_MAX = 16;
@@ -127,6 +127,7 @@ final class SessionRecord {
         try {
             return send(values, removals, isNew) ? Set.of() : null;
         } catch (IllegalArgumentException e) {
+            store.forgetSizeLimit();
             // Some of the fields may still fit.
             return writeSingly(new HashMap<>(values), removals, isNew);
         }

@@ -56,6 +56,10 @@ final class SessionStore {
     /** A session leaves one route at most once in this time, so parallel requests cannot fork it. */
     private static final long ROUTE_CLAIM_MS = 60_000;
 
+    /** The range of resp.key_bytes_max. */
+    private static final int SIZE_LIMIT_MIN = 16 << 10;
+    static final int SIZE_LIMIT_MAX = 2 << 20;
+
     final ServiceName service;
 
     /** The field that only this store writes. */
@@ -63,6 +67,9 @@ final class SessionStore {
 
     private final NodeClient node;
     private final String application;
+
+    /** The node has said that a session may have this size. */
+    private volatile long knownSizeLimit = SIZE_LIMIT_MIN;
 
     SessionStore(NodeClient node, Context context, String name) throws LifecycleException {
         requireName(context, name);
@@ -113,6 +120,23 @@ final class SessionStore {
                 && names.stream().allMatch(name -> fields.contains(text(name)))
                 && Arrays.deepEquals(markers.values().toArray(), ((List<?>) replies.get(1)).toArray());
         return isUnchanged ? (Long) replies.get(2) : null;
+    }
+
+    boolean isKnownToFit(long sessionBytes) {
+        return sessionBytes <= knownSizeLimit;
+    }
+
+    /** Asks for the largest size of a session. A node of release 0.3.9 does not tell it. */
+    long readSizeLimit() {
+        List<?> setting = (List<?>) send(List.of("CONFIG", "GET", "proto-max-bulk-len")).get(0);
+        long limit = setting.isEmpty() ? SIZE_LIMIT_MAX : Long.parseLong(text(setting.get(1)));
+        knownSizeLimit = limit;
+        return limit;
+    }
+
+    /** The node has refused a write, so it may have restarted with a lower limit. */
+    void forgetSizeLimit() {
+        knownSizeLimit = SIZE_LIMIT_MIN;
     }
 
     boolean belongsToSibling(String id) {

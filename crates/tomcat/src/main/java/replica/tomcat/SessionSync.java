@@ -194,13 +194,49 @@ final class SessionSync {
 
     /** Changes a field, and stores it unless the request does that before its response leaves. */
     void call(String field, Object value, Runnable change) {
+        call(field, value, 0, change);
+    }
+
+    /**
+     * The same for setAttribute.
+     *
+     * @throws IllegalArgumentException if the session would be too large for the node
+     */
+    void callIfItFits(String field, Object value, Runnable change) {
+        int bytes = hasEnded ? 0 : content.measure(field, value);
+        long size = bytes > content.sizeOf(field) ? content.sizeWith(field, bytes) : 0;
+        SessionStore store = manager.store();
+        long limit = store.isKnownToFit(size) ? size : exchange(store::readSizeLimit);
+        if (size > limit) {
+            undoChangeInPlace(field, value);
+            throw new IllegalArgumentException("The session's " + Fields.describe(field) + " is too "
+                    + "large: the session would take " + size + " bytes, and the node's limit is "
+                    + limit + " bytes. Store less, or raise the node's resp.key_bytes_max.");
+        }
+        call(field, value, bytes, change);
+    }
+
+    /** Otherwise each later request that sets the session's own object again would fail too. */
+    private void undoChangeInPlace(String field, Object value) {
+        if (value != session.valueOf(field)) {
+            return;
+        }
+        List<Change> changes = content.findChangesToUndo(field);
+        News news = new News();
+        synchronized (lock) {
+            news.reverted.addAll(content.revert(changes));
+        }
+        tell(news);
+    }
+
+    private void call(String field, Object value, int bytes, Runnable change) {
         int revertsBefore = reverts;
         content.beginCall(field, value);
         try {
             change.run();
         } finally {
             // An attribute is gone even if valueUnbound has failed.
-            content.endCall(field);
+            content.endCall(field, bytes);
             if (record != null && !RequestScope.defersWritesOf(this)) {
                 savePending();
                 requireNoRevertSince(revertsBefore);
