@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use fantoccini::elements::Element;
 use fantoccini::error::CmdError;
-use fantoccini::wd::WebDriverCompatibleCommand;
+use fantoccini::wd::{WebDriverCompatibleCommand, WindowHandle};
 use fantoccini::{Client, ClientBuilder, Locator};
 use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
@@ -48,6 +48,10 @@ fn find_program(name: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())
 }
+
+/// A tab of a [`Browser`].
+#[derive(Debug)]
+pub struct Tab(WindowHandle);
 
 /// A browser with one window. Dropping this closes it.
 #[derive(Debug)]
@@ -93,6 +97,22 @@ impl Browser {
         self.wait(self.client.goto(url))
     }
 
+    /// The tab that is in front.
+    pub fn tab(&self) -> Result<Tab> {
+        self.wait(self.client.window()).map(Tab)
+    }
+
+    /// Opens an empty tab in front.
+    pub fn open_tab(&self) -> Result<Tab> {
+        let tab = Tab(self.wait(self.client.new_window(true))?.handle);
+        self.switch_to(&tab)?;
+        Ok(tab)
+    }
+
+    pub fn switch_to(&self, tab: &Tab) -> Result<()> {
+        self.wait(self.client.switch_to_window(tab.0.clone()))
+    }
+
     /// Deletes the cookies of the present page.
     pub fn delete_cookies(&self) -> Result<()> {
         self.wait(self.client.delete_all_cookies())
@@ -134,6 +154,12 @@ impl Browser {
         let script = "scrollIntoView({ block: 'center' })";
         self.run(&format!("document.querySelector({selector:?}).{script}"))?;
         self.wait(self.element(selector)?.click())
+    }
+
+    /// The second click of a double click, however long ago the first one was.
+    pub fn click_again(&self, selector: &str) -> Result<()> {
+        let event = "new MouseEvent('click', { bubbles: true, detail: 2 })";
+        self.run(&format!("document.querySelector({selector:?}).dispatchEvent({event})")).map(drop)
     }
 
     pub fn type_into(&self, selector: &str, text: &str) -> Result<()> {

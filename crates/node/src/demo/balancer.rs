@@ -79,7 +79,8 @@ impl Balancer {
                 return refused(StatusCode::BAD_GATEWAY, text);
             }
         }
-        refused(StatusCode::SERVICE_UNAVAILABLE, "no node is available: restart one\n".to_owned())
+        let text = "no node is available: start or resume the nodes\n";
+        refused(StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
     }
 
     /// All nodes, in the order in which to try them.

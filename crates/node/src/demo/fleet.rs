@@ -16,6 +16,7 @@ const END_INTERVAL: Duration = Duration::from_millis(20);
 /// The nodes, ordered by number.
 pub(super) struct Fleet {
     pub(super) nodes: Vec<Arc<Node>>,
+    mode: String,
     journal: Arc<Journal>,
 }
 
@@ -23,6 +24,7 @@ pub(super) struct Fleet {
 #[derive(Serialize)]
 pub(super) struct FleetView {
     now_ms: u64,
+    mode: String,
     nodes: Vec<NodeView>,
     events: Vec<Event>,
 }
@@ -33,13 +35,18 @@ impl Fleet {
         let node = |setup| Node::new(setup, Arc::clone(&journal));
         let nodes: Vec<_> = setup.nodes.iter().cloned().map(node).collect();
         nodes.iter().try_for_each(Node::start)?;
-        Ok(Self { nodes, journal })
+        Ok(Self { nodes, mode: setup.mode.clone(), journal })
     }
 
     /// The current state, with the events after number `after`.
     pub(super) fn view(&self, after: u64) -> FleetView {
         let nodes = self.nodes.iter().map(|node| node.view()).collect();
-        FleetView { now_ms: self.journal.now_ms(), nodes, events: self.journal.after(after) }
+        FleetView {
+            now_ms: self.journal.now_ms(),
+            mode: self.mode.clone(),
+            nodes,
+            events: self.journal.after(after),
+        }
     }
 
     /// Asks all nodes to end and waits for them. Nodes that are left after `time_limit` are killed.

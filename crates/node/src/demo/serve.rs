@@ -18,7 +18,7 @@ use serde::Deserialize;
 use tokio::net::TcpListener;
 
 use super::balancer::Balancer;
-use super::fleet::{Fleet, FleetView};
+use super::fleet::Fleet;
 use super::node::Action;
 use super::page;
 use super::token::Token;
@@ -92,8 +92,13 @@ struct StateQuery {
 async fn show_state(
     State(state): State<Arc<DemoState>>,
     Query(query): Query<StateQuery>,
-) -> Json<FleetView> {
-    Json(state.fleet.view(query.after))
+    headers: HeaderMap,
+) -> Response {
+    // The page of an earlier demo must not show these nodes as its own.
+    if let Some(refusal) = refusal(&state, &headers) {
+        return (StatusCode::FORBIDDEN, refusal).into_response();
+    }
+    Json(state.fleet.view(query.after)).into_response()
 }
 
 async fn act(
@@ -125,7 +130,7 @@ async fn full_stop(State(state): State<Arc<DemoState>>, headers: HeaderMap) -> R
     }
 }
 
-/// Why a request may not press a button, unless it comes from the page.
+/// Why a request is refused, unless it comes from the page of this demo.
 fn refusal(state: &DemoState, headers: &HeaderMap) -> Option<String> {
     if !is_same_origin(headers) {
         let page = &state.hosts[0];

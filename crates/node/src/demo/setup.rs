@@ -27,6 +27,8 @@ pub(super) const VARIABLES: &str = "REPLICA__";
 pub(super) struct Setup {
     /// Deleted with its content when the demo ends.
     _folder: TempDir,
+    /// The replication mode.
+    pub(super) mode: String,
     pub(super) nodes: Vec<NodeSetup>,
 }
 
@@ -68,7 +70,7 @@ impl Setup {
             let config = out.join(cert::NODE_CONFIG);
             nodes.push(NodeSetup { name, http, config, variables: variables() });
         }
-        Ok(Self { _folder: folder, nodes })
+        Ok(Self { _folder: folder, mode: args.replication.clone(), nodes })
     }
 }
 

@@ -45,7 +45,8 @@ impl Demo {
     }
 
     fn nodes(&self) -> Vec<Value> {
-        let state = Client::new().get(self.page, "/demo/state").unwrap().json().unwrap();
+        let mut client = Client::new().with_headers(&[("Demo-Token", &self.token)]);
+        let state = client.get(self.page, "/demo/state").unwrap().json().unwrap();
         state["nodes"].as_array().unwrap().clone()
     }
 
@@ -235,6 +236,7 @@ fn a_button_needs_the_right_token_host_and_origin() {
     let status = |headers: &[(&str, &str)]| kill(headers).status;
     let (token, page) = (demo.token.as_str(), demo.page);
     assert_eq!(status(&[]), 403);
+    assert_eq!(Client::new().get(page, "/demo/state").unwrap().status, 403);
     let answer = kill(&[("Demo-Token", "0123456789abcdef0123456789abcdef")]);
     assert!(answer.status == 403 && answer.body.contains("reload the page"), "{answer:?}");
     let answer = kill(&[("Demo-Token", token), ("Origin", "http://evil.example")]);

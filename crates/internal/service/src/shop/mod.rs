@@ -89,9 +89,18 @@ impl<T: DeserializeOwned> FromRequest<Replica> for CheckedForm<T> {
         let session = LoginSession::from_request_parts(&mut parts, replica).await;
         let LoginSession(session) = session.map_err(IntoResponse::into_response)?;
         let form = Csrf::<Form<T>>::from_request(Request::from_parts(parts, body), replica);
-        let Csrf(Form(fields)) = form.await?;
+        let Csrf(Form(fields)) = form.await.map_err(explain_bad_text)?;
         Ok(Self { replica: replica.clone(), session, fields, wants_json })
     }
+}
+
+/// Replaces the message of the form's parser, which speaks to programmers.
+fn explain_bad_text(rejection: Response) -> Response {
+    if rejection.status() != StatusCode::UNPROCESSABLE_ENTITY {
+        return rejection;
+    }
+    let text = format!("this text is blank or too long: type 1 to {TEXT_CHARS_MAX} characters");
+    (rejection.status(), text).into_response()
 }
 
 fn wants_json(headers: &HeaderMap) -> bool {
@@ -117,8 +126,7 @@ impl<'de> Deserialize<'de> for Text {
         let text = String::deserialize(deserializer)?;
         let text = text.trim();
         if text.is_empty() || text.chars().count() > TEXT_CHARS_MAX {
-            let problem = format!("must be 1 to {TEXT_CHARS_MAX} characters long");
-            return Err(serde::de::Error::custom(problem));
+            return Err(serde::de::Error::custom("blank or too long"));
         }
         Ok(Self(text.to_owned()))
     }

@@ -113,7 +113,7 @@ const Picture = (() => {
       node.badgeText.textContent = view.badge;
       // The visitor's own session has a dot of its own.
       drawDots(node, view.held - (view.holdsOwn ? 1 : 0));
-      node.way.setAttribute('class', name === servedBy ? 'way serving' : 'way');
+      node.way.setAttribute('class', name === servedBy && view.look !== 'dead' ? 'way serving' : 'way');
       for (const [other, link] of node.links) {
         const isDown = view.down.has(other) || views.get(other)?.down.has(name);
         link.setAttribute('class', isDown ? 'link down' : 'link');

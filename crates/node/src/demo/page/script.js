@@ -9,14 +9,21 @@ const JOURNAL_LINES_MAX = 300;
 const AT_ONCE = 20;
 const THEMES = ['day', 'night', 'sea', 'ember'];
 const STATE_LABELS = { up: 'running', starting: 'starting', paused: 'paused', ending: 'stopping', dead: 'dead', silent: 'no answer' };
+const MODES = { 'all-to-all': 'every node keeps every session', 'primary-backup': 'two nodes keep each session' };
+const COPIES_KILLED = 'In primary-backup, two nodes keep your session, and both copies were killed.';
+const EMPTY_SESSION = { user: null, cart: [], visits: 0 };
 
 const byId = (id) => document.getElementById(id);
 const state = {
-  choice: 'turn', after: 0, startedAt: null, views: new Map(), names: [], answered: 0, sent: 0,
-  session: null,           // the latest content of the visitor's session
+  choice: 'turn', after: 0, startedAt: null, views: new Map(), names: [], answered: 0, sent: 0, mode: null,
+  notice: '',              // why this page cannot use the demo any more
+  session: null,           // the content of the visitor's session that this tab shows
   servedBy: null,          // the node that answered last
   holders: new Set(),      // the nodes that hold the session
-  kill: null,              // the latest kill that no node has answered since: { before }
+  isWaiting: true,         // no node has served the latest request, so the page keeps reading
+  isUnconfirmed: false,    // no node has served one of the visitor's changes since then
+  killsUnderWay: 0,        // kills that the demo has not carried out yet
+  kill: null,              // the kills that no node has answered since: { killed, down, at, sent }
 };
 
 // ---- helpers ------------------------------------------------------------------------------
@@ -36,7 +43,19 @@ function list(words) {
 }
 
 function sentence(text) {
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
+}
+
+function nodesThatAre(...looks) {
+  return state.names.filter((name) => looks.includes(state.views.get(name).look));
+}
+
+// The second click of a double click would hit the next node. A button with `disabled` would lose
+// the keyboard's focus.
+function onPress(button, action) {
+  button.addEventListener('click', ({ detail }) => {
+    if (detail < 2 && button.getAttribute('aria-disabled') !== 'true') action();
+  });
 }
 
 function pause(ms) {
@@ -80,11 +99,11 @@ async function request(path, fields = null, { asGuest = false, node = state.choi
     credentials: asGuest ? 'omit' : 'same-origin',
     body: fields ? new URLSearchParams({ ...fields, csrf: state.session?.csrf ?? '' }) : undefined,
   };
-  let answer = null, data = null, text = 'the demo has ended';
+  let answer = null, data = null, text = state.notice || 'the demo does not answer';
   try {
-    answer = await fetch(path, options);
-    text = await answer.text();
-    if (answer.headers.get('content-type')?.startsWith('application/json')) data = JSON.parse(text);
+    if (!state.notice) answer = await fetch(path, options);
+    text = await answer?.text() ?? text;
+    if (answer?.headers.get('content-type')?.startsWith('application/json')) data = JSON.parse(text);
   } catch { /* There is no answer: `text` says so. */ }
   const header = (name) => answer?.headers.get(name) ?? null;
   const result = {
@@ -98,25 +117,55 @@ async function request(path, fields = null, { asGuest = false, node = state.choi
 
 function describe(result) {
   const parts = [result.what, result.ok ? `${Math.round(result.tookMs)} ms` : `${result.status || 'no answer'}: ${result.text}`];
-  if (result.ack) parts.push(`acknowledged by ${result.ack.replace('/', ' of ')} nodes`);
+  if (result.ack) {
+    const [got, required] = result.ack.split('/').map(Number);
+    parts.push(`acknowledged by ${plural(got, 'other node')} (${required} required)`);
+  }
   if (result.passed) parts.push(`skipped: ${result.passed}`);
   return parts.join(' · ');
+}
+
+// The banner for a request that no node has served.
+function explainOutage({ node, text, passed, status }) {
+  if (status === 0) return ['bad', sentence(text), ''];
+  const dead = nodesThatAre('dead');
+  const paused = nodesThatAre('paused');
+  if (dead.length === state.names.length) return ['bad', 'All nodes are dead.', 'Start them again. Their disks have the sessions.'];
+  let remedy = '';
+  if (dead.length > 0) remedy += ` Start ${list(dead)}.`;
+  if (paused.length > 0) remedy += ` Resume ${list(paused)}.`;
+  if (node !== null) {
+    const hasNoCopy = state.mode === 'primary-backup' && dead.length >= 2 && state.holders.size === 0;
+    return ['', `${node} cannot serve your session now.`, (hasNoCopy ? COPIES_KILLED : sentence(text)) + remedy];
+  }
+  if (passed.includes('is starting')) return ['', 'Starting …', `A node reads its disk, and waits for the nodes that ran last.${remedy}`];
+  return ['', 'No node is available.', `${passed}.${remedy}`];
 }
 
 // Shows an answer, unless a newer one is shown already.
 function show(result) {
   if (result.order < state.answered) return;
-  const isStarting = result.node === null && result.passed?.includes('is starting');
-  if (isStarting) announce('', 'Starting …', 'A node reads its disk, and waits for the nodes that ran last.');
-  else announce(...(result.ok ? [] : ['bad', `${sentence(result.text)}.`, '']));
-  if (!result.ok) return;
-  state.answered = result.order;
-  state.servedBy = result.node;
+  const isChange = result.what !== 'read';
+  if (result.status === 0 || result.status >= 500) {
+    state.isWaiting = true;
+    state.isUnconfirmed ||= isChange;
+    return announce(...explainOutage(result));
+  }
+  if (!result.ok) return announce('bad', sentence(result.text), '');
+  const isBannerOutdated = isChange || state.isWaiting || result.data.user !== state.session.user;
+  if (state.killsUnderWay === 0) {
+    if (state.kill && result.data && result.order > state.kill.sent) judgeKill(result);
+    else if (state.isUnconfirmed && !isChange) announce('bad', 'Your last change was not confirmed.', 'The nodes serve again. Check your session below.');
+    else if (isBannerOutdated) announce();
+  }
+  Object.assign(state, { answered: result.order, servedBy: result.node, isWaiting: false, isUnconfirmed: false });
   Picture.update(state.views, result.node);
   if (result.data) showSession(result.data);
 }
 
 function showSession(session) {
+  // New buttons would lose the focus, and a click that has begun.
+  if (JSON.stringify(session.cart) !== JSON.stringify(state.session?.cart)) showCart(session.cart);
   state.session = session;
   const who = session.user === null ? ['Not signed in'] : ['Signed in as ', element('b', { textContent: session.user })];
   byId('answer').replaceChildren(...who, `, ${plural(session.cart.length, 'item')} in your cart. `,
@@ -130,10 +179,15 @@ function showSession(session) {
   for (const button of byId('themes').children) {
     button.setAttribute('aria-pressed', String(button.dataset.theme === session.theme));
   }
-  const items = session.cart.map((item) => {
+  findHolders();
+}
+
+function showCart(cart) {
+  const items = cart.map((item) => {
     const remove = element('button', { type: 'button', textContent: '✕', title: `Remove ${item}` });
     remove.setAttribute('aria-label', `Remove ${item}`);
     remove.addEventListener('click', async () => {
+      expect({ ...expected(), cart: expected().cart.filter((other) => other !== item) });
       await ask('/shop/remove', { item });
       byId('item').focus();
     });
@@ -141,7 +195,6 @@ function showSession(session) {
   });
   const empty = element('li', { className: 'note', textContent: 'Your cart is empty.' });
   byId('cart').replaceChildren(...(items.length ? items : [empty]));
-  findHolders();
 }
 
 // Asks every node whether it holds the visitor's session. A paused node cannot answer, and loses
@@ -158,12 +211,35 @@ async function findHolders() {
 }
 
 async function ask(path, fields = null, options = {}) {
-  const result = await request(path, fields, options);
+  let result = await request(path, fields, options);
+  // Another tab has signed in or out, so this one has the form of an earlier session.
+  if (fields && (result.status === 403 || result.status === 410)) {
+    await ask('/shop/state');
+    result = await request(path, fields, options);
+  }
   show(result);
+  if (fields && result.data) expect(result.data);
   note(result.node ?? '–', describe(result), { yours: true, failed: !result.ok });
-  // After a logout, or if the session has ended, a new one begins.
-  if (result.status === 204 || result.status === 403 || result.status === 410) await ask('/shop/state');
+  // After a logout, a new session begins.
+  if (result.status === 204) await ask('/shop/state');
   return result;
+}
+
+// Reads the session without the visitor's asking, and so from the node that has served it last.
+async function reread() {
+  const result = await request('/shop/state', null, { node: state.servedBy ?? state.choice });
+  show(result);
+  return result;
+}
+
+let refreshing = false;
+async function refresh() {
+  if (refreshing || state.notice) return;
+  refreshing = true;
+  const wasWaiting = state.isWaiting || state.kill !== null;
+  const result = await reread();
+  if (result.ok && wasWaiting) note(result.node, describe(result), { yours: true });
+  refreshing = false;
 }
 
 // Sends twenty concurrent requests: as this visitor, or as twenty new ones.
@@ -173,7 +249,7 @@ function crowd(asGuest) {
 }
 
 async function many(asGuest) {
-  const before = state.session?.visits ?? 0;
+  const before = asGuest ? null : await reread();
   const started = performance.now();
   const results = await crowd(asGuest);
   const took = Math.round(performance.now() - started);
@@ -186,13 +262,24 @@ async function many(asGuest) {
   if (!asGuest) {
     const after = await request('/shop/state');
     show(after);
-    if (after.ok) text += `; your visits went from ${before} to ${after.data.visits}`;
+    if (after.ok) expect(after.data);
+    if (before.ok && after.ok) text += `; your visits went from ${before.data.visits} to ${after.data.visits}`;
   }
   byId('many-result').textContent = `${text}.`;
   note('all', `${asGuest ? 'guests' : 'visits'}: ${text}`, { yours: true, failed: failed.length > 0 });
 }
 
 // ---- the kill -----------------------------------------------------------------------------
+
+// What the session must still have after a kill. All tabs share it. The visitor's own removals
+// leave it before they are sent, because they may take effect without an answer.
+function expected() {
+  return localStorage.expected ? JSON.parse(localStorage.expected) : EMPTY_SESSION;
+}
+
+function expect({ user, cart, visits }) {
+  localStorage.expected = JSON.stringify({ user, cart, visits, at: Date.now() });
+}
 
 // What is in `before` but missing from `after`.
 function lossesOf(before, after) {
@@ -202,68 +289,60 @@ function lossesOf(before, after) {
   return lost;
 }
 
-// The banner for the first response after a kill. `killed` is null if all nodes were dead.
-function killResult(killed, before, { data, node }, tookMs) {
+function explainLoss(down) {
+  if (down.size === state.names.length) return 'A crash of all nodes loses the last second of writes, and everything if one of the last nodes stays dead.';
+  if (state.mode === 'primary-backup' && down.size >= 2) return COPIES_KILLED;
+  return 'A change is lost if every node that has acknowledged it is killed.';
+}
+
+// Says what the first answer after a kill lacks.
+function judgeKill({ data, node }) {
+  const { killed, down, at } = state.kill;
+  const before = expected();
   const lost = lossesOf(before, data);
-  if (lost.length) {
-    return ['bad', `Lost: ${list(lost)}. Now on ${node}.`,
-      'A crash of all nodes loses the last second of writes, and everything if one of the last nodes stays dead.'];
-  }
-  const kept = [before.user !== null && 'still signed in', before.cart.length > 0 && 'cart intact'].filter(Boolean);
-  const what = killed === null ? 'All nodes were killed, and have read their disks' : `${killed} was killed`;
-  return ['good', `${sentence(kept.join(', ') || 'nothing lost')}, now on ${node}.`,
-    `${what}. ${node} answered ${Math.round(tookMs)} ms later.`];
-}
-
-// The visitor's session before a kill. A later kill takes over the watch of an earlier one.
-function beginKill() {
-  state.kill = { before: state.kill?.before ?? state.session };
-  return state.kill;
-}
-
-// Repeats a request until a node answers, and says what was lost. The request tries the killed node
-// first, so the answer shows whether it is dead.
-async function watchKill(own, killed, started) {
-  const options = killed === null ? {} : { node: killed };
-  let result = await ask('/shop/state', null, options);
-  // Only this answer counts: later, the node may have been started again.
-  const hasSurvived = result.ok && result.node === killed;
-  while (!result.data && state.kill === own) {
-    if ([...state.views.values()].every(({ look }) => look === 'dead' || look === 'starting')) killed = null;
-    await pause(POLL_MS);
-    result = await request('/shop/state', null, options);
-    show(result);
-  }
-  if (state.kill !== own) return;
   state.kill = null;
-  if (hasSurvived) announce('bad', `${killed} still answers.`, 'It was not killed.');
-  else announce(...killResult(killed, own.before, result, performance.now() - started));
+  expect(data);
+  if (lost.length) return announce('bad', `Lost: ${list(lost)}. Now on ${node}.`, explainLoss(down));
+  const kept = [before.user !== null && 'still signed in', before.cart.length > 0 && 'cart intact'].filter(Boolean);
+  let what = `${list([...killed])} ${killed.size === 1 ? 'was' : 'were'} killed`;
+  if (down.size === state.names.length) what = 'All nodes were killed, and the sessions are back from disk';
+  announce('good', sentence(`${kept.join(', ') || 'nothing lost'}, now on ${node}`),
+    `${what}. ${node} answered ${Math.round(performance.now() - at)} ms later.`);
 }
 
-async function kill(name) {
-  if (!state.session) return act(name, 'kill');
-  const own = beginKill(), started = performance.now();
-  await act(name, 'kill');
-  await watchKill(own, name, started);
+// Kills these nodes with `pressButton`, and lets the next answer decide what was lost.
+async function kill(names, pressButton) {
+  state.killsUnderWay += 1;
+  // The session may have expired. After another kill, a difference is that kill's loss instead.
+  if (state.killsUnderWay === 1 && !state.kill && !state.isWaiting) {
+    const { data } = await reread();
+    if (data) expect(data);
+  }
+  if (await pressButton()) {
+    const killed = new Set([...state.kill?.killed ?? [], ...names]);
+    const down = new Set([...state.kill?.down ?? [], ...names, ...nodesThatAre('dead', 'starting')]);
+    state.kill = { killed, down, at: performance.now(), sent: state.sent };
+  }
+  state.killsUnderWay -= 1;
+  if (state.kill) refresh();
+}
+
+function killNode(name) {
+  return kill([name], () => act(name, 'kill'));
 }
 
 // Kills all nodes at once. They start again, and restore the sessions from their logs.
-async function fullStop() {
-  if (!state.session) return;
-  const own = beginKill();
-  announce('', 'Killing all nodes …', '');
-  await pause(LOG_DELAY_MS);
-  if (state.kill !== own) return;
-  const started = performance.now();
-  await press('all', '/demo/full-stop');
-  await pause(POLL_MS);
-  await watchKill(own, null, started);
+function fullStop() {
+  announce('', 'Killing all nodes …', 'First your last change gets a second to reach their disks.');
+  return kill(state.names, async () => {
+    while (Date.now() < expected().at + LOG_DELAY_MS) await pause(POLL_MS);
+    return press('all', '/demo/full-stop');
+  });
 }
 
 async function startDead() {
   byId('kill').focus();
-  const dead = state.names.filter((name) => state.views.get(name).look === 'dead');
-  await Promise.all(dead.map((name) => act(name, 'restart')));
+  await Promise.all(nodesThatAre('dead').map((name) => act(name, 'restart')));
 }
 
 // ---- the nodes ----------------------------------------------------------------------------
@@ -272,15 +351,25 @@ function act(name, action) {
   return press(name, `/demo/nodes/${name}/${action}`);
 }
 
-async function press(name, path) {
-  const options = { method: 'POST', headers: { 'demo-token': TOKEN } };
+// Sends a request to the demo itself. Returns { text }, or { problem } if it has failed.
+async function callDemo(method, path) {
   try {
-    const answer = await fetch(path, options);
-    if (!answer.ok) note(name, (await answer.text()).trim(), { failed: true });
+    const answer = await fetch(path, { method, headers: { 'demo-token': TOKEN } });
+    const text = (await answer.text()).trim();
+    return answer.ok ? { text } : { problem: text };
   } catch {
-    note(name, 'the demo has ended', { failed: true });
+    return { problem: 'the demo has ended: start it again, and open the address that it prints' };
   }
-  poll();
+}
+
+// Returns true if the demo has carried the action out.
+async function press(name, path) {
+  const { problem } = await callDemo('POST', path);
+  await poll();
+  if (!problem) return true;
+  announce('bad', sentence(problem), '');
+  note(name, problem, { failed: true });
+  return false;
 }
 
 function buildNodes(names) {
@@ -298,7 +387,7 @@ function buildNodes(names) {
 function buildCard(name) {
   const button = (className) => {
     const made = element('button', { type: 'button', className });
-    made.addEventListener('click', () => made.dataset.action === 'kill' ? kill(name) : act(name, made.dataset.action));
+    onPress(made, () => made.dataset.action === 'kill' ? killNode(name) : act(name, made.dataset.action));
     return made;
   };
   return element('li', { id: `node-${name}` },
@@ -309,10 +398,10 @@ function buildCard(name) {
 
 function setButton(card, className, name, action, words, enabled) {
   const button = card.querySelector(`.${className}`);
-  if (button.textContent === words && button.disabled === !enabled) return;
+  button.setAttribute('aria-disabled', String(!enabled));
+  if (button.textContent === words) return;
   button.dataset.action = action;
   button.textContent = words;
-  button.disabled = !enabled;
   button.setAttribute('aria-label', `${words} ${name}`);
 }
 
@@ -355,33 +444,46 @@ function viewOf(node, nodes) {
   };
 }
 
-let polling = false, lost = false;
+function showNodes(nodes) {
+  state.views = new Map(nodes.map((node) => [node.name, viewOf(node, nodes)]));
+  for (const node of nodes) updateCard(node.name, node, state.views.get(node.name));
+  const dead = nodesThatAre('dead');
+  const mayKill = state.servedBy !== null && !dead.includes(state.servedBy) && !state.kill && state.killsUnderWay === 0;
+  byId('kill').setAttribute('aria-disabled', String(!mayKill));
+  byId('start').hidden = dead.length === 0 || state.notice !== '';
+  byId('start').textContent = `Start ${list(dead)} again`;
+  Picture.update(state.views, state.servedBy);
+}
+
+function showFleet(fleet) {
+  state.startedAt = performance.now() - fleet.now_ms;
+  if (state.names.length === 0) {
+    state.mode = fleet.mode;
+    byId('mode').textContent = `The mode is ${fleet.mode}: ${MODES[fleet.mode]}.`;
+    buildNodes(fleet.nodes.map((node) => node.name));
+  }
+  showNodes(fleet.nodes);
+  for (const event of fleet.events) {
+    state.after = Math.max(state.after, event.number);
+    note(event.node, event.text, { atMs: event.at_ms });
+  }
+  if (state.isWaiting || state.kill) refresh();
+}
+
+let polling = false;
 async function poll() {
   if (polling) return;
   polling = true;
-  try {
-    const answer = await fetch(`/demo/state?after=${state.after}`);
-    const fleet = await answer.json();
-    state.startedAt = performance.now() - fleet.now_ms;
-    const names = fleet.nodes.map((node) => node.name);
-    if (names.join() !== state.names.join()) buildNodes(names);
-    state.views = new Map(fleet.nodes.map((node) => [node.name, viewOf(node, fleet.nodes)]));
-    for (const node of fleet.nodes) updateCard(node.name, node, state.views.get(node.name));
-    const dead = names.filter((name) => state.views.get(name).look === 'dead');
-    byId('kill').setAttribute('aria-disabled', String(!state.servedBy || dead.length === names.length));
-    byId('start').hidden = dead.length === 0;
-    byId('start').textContent = `Start ${list(dead)} again`;
-    Picture.update(state.views, state.servedBy);
-    for (const event of fleet.events) {
-      state.after = Math.max(state.after, event.number);
-      note(event.node, event.text, { atMs: event.at_ms });
-    }
-    lost = false;
-  } catch {
-    if (!lost) note('–', 'The demo does not answer. Start it again, and open the address that it prints.', { failed: true });
-    lost = true;
-  }
+  const { text, problem = '' } = await callDemo('GET', `/demo/state?after=${state.after}`);
   polling = false;
+  if (problem !== state.notice) {
+    Object.assign(state, { notice: problem, kill: null, isWaiting: true });
+    byId('notice').textContent = problem && sentence(problem);
+    announce();
+  }
+  // No node outlives its demo.
+  if (problem) showNodes(state.names.map((name) => ({ name, phase: 'dead' })));
+  else showFleet(JSON.parse(text));
 }
 
 // ---- start --------------------------------------------------------------------------------
@@ -390,6 +492,7 @@ function listen(id, whenDone = () => {}) {
   const form = byId(id);
   form.addEventListener('submit', async (event) => {
     event.preventDefault();
+    if (id === 'login' || id === 'logout') expect(EMPTY_SESSION);
     const result = await ask(form.getAttribute('action'), Object.fromEntries(new FormData(form)));
     if (result.ok) whenDone(form);
   });
@@ -408,14 +511,12 @@ function buildThemes() {
 // Waits for a node. Once per demo, it then fills the shop and the session, so that there is
 // something to lose.
 async function begin() {
-  do {
-    await poll();
-    await pause(POLL_MS);
-  } while (![...state.views.values()].some(({ look }) => look === 'up'));
-  await ask('/shop/state');
+  if (localStorage.filledIn !== TOKEN) expect(EMPTY_SESSION);
+  await poll();
+  while (!state.session) await pause(POLL_MS);
   if (localStorage.filledIn === TOKEN) return;
   localStorage.filledIn = TOKEN;
-  if (state.session?.user !== null) return;
+  if (state.session.user !== null) return;
   await crowd(true);
   await ask('/shop/login', { user: 'ada' });
   for (const item of ['apples', 'bread']) await ask('/shop/add', { item });
@@ -423,15 +524,18 @@ async function begin() {
 
 buildThemes();
 announce();
-listen('login', (form) => form.reset());
-listen('logout');
+listen('login', (form) => { form.reset(); byId('item').focus(); });
+listen('logout', () => byId('user').focus());
 listen('visit');
 listen('add', (form) => { form.reset(); byId('item').focus(); });
-byId('kill').addEventListener('click', ({ target }) => target.getAttribute('aria-disabled') === 'true' || kill(state.servedBy));
-byId('start').addEventListener('click', startDead);
-byId('full-stop').addEventListener('click', fullStop);
+onPress(byId('kill'), () => killNode(state.servedBy));
+onPress(byId('start'), startDead);
+onPress(byId('full-stop'), fullStop);
 byId('twenty').addEventListener('click', () => many(false));
 byId('guests').addEventListener('click', () => many(true));
+// Another tab or window may have changed the session.
+addEventListener('focus', refresh);
+document.addEventListener('visibilitychange', () => document.hidden || refresh());
 setInterval(poll, POLL_MS);
 setInterval(findHolders, OWN_SESSION_MS);
 begin();
