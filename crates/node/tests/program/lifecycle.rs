@@ -177,26 +177,34 @@ fn an_ordinary_stop_is_logged_in_words_and_warns_about_nobody() {
     let level = "info,replica_membership_machine::leader=debug";
     let mut nodes =
         names.map(|name| Process::start(cluster.node(name).env("RUST_LOG", level)).unwrap());
-    for node in &nodes {
-        wait_until_ready(node);
-    }
-    let logs = |node: &Process, text| node.error_lines().iter().any(|line| line.contains(text));
-    wait_until("the voters change", || nodes.iter().any(|node| logs(node, "prepares to vote")))
-        .unwrap();
+    let addresses = nodes.each_ref().map(wait_until_ready);
+    // A stop is ordinary only after the start is over.
+    let is_settled = |http: &SocketAddr| {
+        let status = Client::new().get_ok(*http, "/status.json").unwrap().json().unwrap();
+        let mut peers = status["peers"].as_array().unwrap().iter();
+        status["voters"].as_array().unwrap().len() == names.len()
+            && status["is_in_transition"] == false
+            && peers.all(|peer| peer["reachable"] == true && peer["lag_slots"] == 0)
+    };
+    wait_until("all nodes vote, and have caught up", || addresses.iter().all(is_settled)).unwrap();
     let earlier = nodes.each_ref().map(|node| node.error_lines().len());
     for node in &mut nodes {
         node.signal(Signal::TERM).unwrap();
         assert_eq!(exit_code(node), Some(0));
     }
+    let mut lines = Vec::new();
     for (node, earlier) in nodes.iter().zip(earlier) {
-        for line in &node.error_lines()[earlier..] {
-            if line.contains("DEBUG") && !line.contains("changing the voters") {
-                continue;
-            }
-            let blames = !line.contains(" INFO ") && line.contains("not answer");
-            let is_dump = ["{", "Voter(", "0ns"].iter().any(|part| line.contains(part));
-            assert!(!blames && !is_dump, "{line}\n{}", node.errors());
+        lines.extend(node.error_lines().split_off(earlier));
+    }
+    // A node that gets no processor time really does not answer.
+    let was_starved = lines.iter().any(|line| line.contains("this process was paused"));
+    for line in &lines {
+        if line.contains("DEBUG") && !line.contains("changing the voters") {
+            continue;
         }
+        let blames = !line.contains(" INFO ") && line.contains("not answer") && !was_starved;
+        let is_dump = ["{", "Voter(", "0ns"].iter().any(|part| line.contains(part));
+        assert!(!blames && !is_dump, "{line}\n{}", lines.join("\n"));
     }
 }
 

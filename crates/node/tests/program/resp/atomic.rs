@@ -3,20 +3,17 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use test_support::redis::Redis;
 use test_support::resp::{Reply, RespClient, encode};
 use test_support::wait::{wait_for, wait_until};
 
 use super::support::{
-    MODES, Node, cluster_commands, eval, expect, start_all, writes_missing_an_owner,
+    MODES, Node, TURN_WAIT, cluster_commands, eval, expect, start_all, writes_missing_an_owner,
 };
 
 const CLIENTS: usize = 9;
-
-/// While a node seems silent, a deletion or an addition waits this long for its turn.
-const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// The promise holds while no node is starved, so a race that fails then runs again on a new key.
 const ATTEMPTS: usize = 5;

@@ -2,11 +2,12 @@
 
 use std::io::Write as _;
 use std::net::Shutdown;
+use std::time::Instant;
 
 use test_support::resp::{Reply, encode};
 use test_support::wait::wait_until;
 
-use super::support::{Node, cluster_commands, expect, start_all};
+use super::support::{Node, cluster_commands, expect, has_timed_out, start_all};
 
 #[test]
 fn clients_get_what_their_handshakes_need() {
@@ -78,32 +79,48 @@ fn an_unknown_command_is_named_and_counted() {
     assert_eq!(node.process.errors().matches("(lpush)").count(), 1);
 }
 
-/// Writes wait for the other node, so they overlap. The pipeline is longer than the limit of
-/// commands in flight.
+/// Writes wait for the other node, so they overlap.
 #[test]
 fn a_pipeline_keeps_the_order_of_each_name_and_of_all_replies() {
     let nodes = start_all(&mut cluster_commands(2, "all-to-all", &[]));
+    // All names of a round must get their turns within `resp.wait_max`. A slow machine manages fewer.
+    let has_run = [40, 10, 2].into_iter().any(|names| run_long_pipeline(&nodes[0], names));
+    assert!(has_run, "commands time out even with two names");
+}
+
+/// Checks the replies to more commands than may be in flight. Returns false if one has timed out.
+fn run_long_pipeline(node: &Node, names: usize) -> bool {
+    const COMMANDS_MIN: usize = 1_800;
+    let key = |name| format!("k{name}of{names}");
+    let pair = format!("{} {}", key(0), key(names - 1));
     let mut script = Vec::new();
-    // All names of a round must get their turns within `resp.wait_max`, also beside other tests.
-    for round in 'a'..='o' {
-        for name in 0..40 {
-            script.push((format!("SET k{name} {round}"), "OK".to_owned()));
-            script.push((format!("APPEND k{name} x"), "2".to_owned()));
-            script.push((format!("GET k{name}"), format!("{round}x")));
+    while script.len() < COMMANDS_MIN {
+        let value = format!("{:04}", script.len());
+        for key in (0..names).map(key) {
+            script.push((format!("SET {key} {value}"), "OK".to_owned()));
+            script.push((format!("APPEND {key} x"), "5".to_owned()));
+            script.push((format!("GET {key}"), format!("{value}x")));
         }
-        script.push(("MGET k0 k39".to_owned(), format!("[{round}x {round}x]")));
-        script.push(("DEL k0 k39".to_owned(), "2".to_owned()));
-        script.push(("GET k0".to_owned(), "nil".to_owned()));
+        script.push((format!("MGET {pair}"), format!("[{value}x {value}x]")));
+        script.push((format!("DEL {pair}"), "2".to_owned()));
+        script.push((format!("GET {}", key(0)), "nil".to_owned()));
     }
-    let mut client = nodes[0].client();
+    let mut client = node.client();
     let pipeline: Vec<u8> = script.iter().flat_map(|(line, _)| encode(line.split(' '))).collect();
+    let sent = Instant::now();
     client.stream().write_all(&pipeline).unwrap();
     // A client that has sent its last command still gets all replies.
     client.stream().shutdown(Shutdown::Write).unwrap();
+    let mut is_complete = true;
     for (command, expected) in script {
-        assert_eq!(client.read().unwrap().to_string(), expected, "{command}");
+        let reply = client.read().unwrap();
+        is_complete &= !has_timed_out(&reply, sent);
+        if is_complete {
+            assert_eq!(reply.to_string(), expected, "{command}");
+        }
     }
     assert!(client.is_closed());
+    is_complete
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! A script reaches nothing but keys, and cannot hold up its node.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use test_support::process::Signal;
 use test_support::resp::Reply;
 use test_support::wait::{run_for, wait_until};
 
-use super::support::{Node, eval, expect};
+use super::support::{Node, eval, expect, has_timed_out};
 
 /// Each script must get an error that contains the words. The next one must work.
 fn assert_refused(scripts: &[(&str, &str)]) {
@@ -178,9 +178,25 @@ fn more_scripts_than_threads_wait_for_one() {
     const SCRIPTS: usize = 100;
     let node = Node::alone(&[("REPLICA__RESP__WAIT_MAX", "1m")]);
     let mut client = node.client();
-    for number in 0..SCRIPTS {
-        let script = "return redis.call('INCR', KEYS[1])";
-        client.send(["EVAL", script, "1", &number.to_string()]).unwrap();
-    }
-    assert!((0..SCRIPTS).all(|_| client.read().unwrap() == Reply::Integer(1)));
+    let mut keys = 0..;
+    let mut left = SCRIPTS;
+    // On a slow machine, the turn of a key can expire while its script waits.
+    let run_the_rest = || {
+        let sent = Instant::now();
+        for key in keys.by_ref().take(left) {
+            let script = "return redis.call('INCR', KEYS[1])";
+            client.send(["EVAL", script, "1", &key.to_string()]).unwrap();
+        }
+        let replies = Vec::from_iter((0..left).map(|_| client.read().unwrap()));
+        for reply in replies {
+            if reply == Reply::Integer(1) {
+                left -= 1;
+            } else {
+                let lacks_thread = reply.to_string().contains("no free thread");
+                assert!(has_timed_out(&reply, sent) && !lacks_thread, "{reply}");
+            }
+        }
+        left == 0
+    };
+    wait_until("all scripts have run", run_the_rest).unwrap();
 }

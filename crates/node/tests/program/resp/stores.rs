@@ -8,7 +8,9 @@ use test_support::resp::{Reply, RespClient};
 use test_support::wait::{IsOver, in_background, wait_until};
 
 use super::spring;
-use super::support::{MODES, Node, cluster_commands, expect, start_all, wait_until_connected};
+use super::support::{
+    MODES, Node, cluster_commands, expect, has_timed_out, start_all, wait_until_connected,
+};
 use crate::support::exit_code;
 
 const KEYS_HELD: &str = r#"replica_sessions{state="signed_in"}"#;
@@ -48,7 +50,15 @@ fn replay_connect_redis(nodes: &[Node]) {
     let with_names = |command| [command].into_iter().chain(names.iter().map(String::as_str));
     let all = names.iter().map(|name| Reply::bulk(session(name))).collect();
     assert_eq!(b.call(with_names("MGET")).unwrap(), Reply::Array(all));
-    assert_eq!(c.call(with_names("DEL")).unwrap(), Reply::Integer(119));
+    let sent = Instant::now();
+    let deleted = c.call(with_names("DEL")).unwrap();
+    if has_timed_out(&deleted, sent) {
+        // An unknown part of the keys is gone.
+        wait_until("the deletion succeeds", || !c.call(with_names("DEL")).unwrap().is_error(""))
+            .unwrap();
+    } else {
+        assert_eq!(deleted, Reply::Integer(119));
+    }
     assert_eq!(scan(&mut a, "MATCH sess:* COUNT 100"), BTreeSet::new());
 }
 

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use test_support::client::Client;
 use test_support::ports::free_udp_ports;
@@ -14,6 +15,10 @@ use test_support::wait::wait_until;
 use crate::support::{program, run_ok};
 
 pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
+
+/// While a node seems silent, a deletion or an addition waits this long for its turn. No command
+/// gives up sooner.
+pub const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// Deletes a key that holds a token, as the release of most locks does.
 pub const UNLOCK: &str = "local is_own = ARGV[1] == redis.call('GET', KEYS[1])
@@ -124,6 +129,11 @@ pub fn wait_until_connected(nodes: &[Node]) {
 /// Writes after which a node may have served old data.
 pub fn writes_missing_an_owner(nodes: &[Node]) -> u64 {
     nodes.iter().map(|node| node.metric("replica_resp_writes_missing_an_owner_total")).sum()
+}
+
+/// True if a slow machine can explain the reply: it is an error, and the command has waited first.
+pub fn has_timed_out(reply: &Reply, sent: Instant) -> bool {
+    reply.is_error("") && sent.elapsed() > TURN_WAIT
 }
 
 /// Runs each command, and compares its reply as `Display` shows it. An expected error need only be
