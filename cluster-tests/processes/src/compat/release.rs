@@ -11,7 +11,7 @@ use crate::node_program::NodeProgram;
 use crate::process;
 
 /// The commit of the latest release.
-pub(crate) const LATEST_RELEASE: &str = "0a398527dab2e491569117a9f0ceaed59fe14298";
+pub(crate) const LATEST_RELEASE: &str = "590a071e3402faca91d242a4712ac699101ddc12";
 
 /// The source of a release, below the target folder.
 #[derive(Debug)]
@@ -67,10 +67,8 @@ impl Release {
             for package in ["replica-protocol", "replica-session"] {
                 build.arg(format!("--config=profile.dev.package.{package}.opt-level=0"));
             }
-            // The release gets the versions and features that are compiled already. In the current
-            // source, the comparisons enable this feature.
+            // The release gets the versions that are compiled already.
             fs::copy(self.workspace.join("Cargo.lock"), self.source().join("Cargo.lock"))?;
-            build.arg("--features=redis/connection-manager");
             process::run_build(&mut build).context("cannot build the release")?;
         }
         Ok(NodeProgram::at(program))
