@@ -47,7 +47,7 @@ impl SessionStore for ReplicaStore {
         };
         let mut data = record.data.clone().into_iter().collect();
         let created = self.create_session(&mut data, record.expiry_date, generate_id).await;
-        created.map_err(store_error)?;
+        created.map_err(|error| store_error(&error))?;
         record.data = data.into_iter().collect();
         record.id = id;
         Ok(())
@@ -64,12 +64,13 @@ impl SessionStore for ReplicaStore {
             if is_gone(&error) && loaded_data(&data).is_none() && !has_layer() {
                 return StoreError::Backend(UNKNOWN_ID.to_owned());
             }
-            store_error(error)
+            store_error(&error)
         })
     }
 
     async fn load(&self, id: &Id) -> Result<Option<Record>> {
-        let loaded = self.load_session(session_id(id.0)).await.map_err(store_error)?;
+        let loaded =
+            self.load_session(session_id(id.0)).await.map_err(|error| store_error(&error))?;
         Ok(loaded.map(|(data, expiry_date)| Record {
             id: *id,
             data: data.into_iter().collect(),
@@ -78,7 +79,7 @@ impl SessionStore for ReplicaStore {
     }
 
     async fn delete(&self, id: &Id) -> Result<()> {
-        self.delete_session(session_id(id.0)).await.map_err(store_error)
+        self.delete_session(session_id(id.0)).await.map_err(|error| store_error(&error))
     }
 }
 
@@ -106,7 +107,7 @@ async fn unsaved_record(session: &Session) -> Option<(SessionId, Data)> {
     INSPECTED.scope(Cell::new(None), inspect).await
 }
 
-fn store_error(error: Error) -> StoreError {
+fn store_error(error: &Error) -> StoreError {
     let kind = if matches!(error, Error::Write(_)) {
         StoreError::Encode
     } else if matches!(error, Error::Read(_)) {
