@@ -41,19 +41,27 @@ impl Session {
     }
 
     /// Returns the values of a list of messages, the oldest first, and removes them. Without a
-    /// value, nothing is written.
+    /// value, nothing is written. A value that no longer decodes, as after a rollback, is dropped
+    /// with a warning.
     ///
     /// See the example of [`Messages`].
     ///
     /// # Errors
-    /// As for [`items`](Self::items).
+    /// The attribute is no list of messages.
     pub fn take_all<T, C: Codec<T>>(&self, key: Messages<T, C>) -> Result<Vec<T>> {
         let name = key.into_name();
         let elements = self.elements(&name)?;
         let mut values = Vec::new();
         for element in &elements {
             let value = element.bytes().get(POSITION_BYTES..).unwrap_or_default();
-            values.push(decode::<T, C>(&name, &value.into())?);
+            match decode::<T, C>(&name, &value.into()) {
+                Ok(value) => values.push(value),
+                // The error may quote the value.
+                Err(_) => tracing::warn!(
+                    "a message in {:?} does not decode as its present type, and is dropped",
+                    name.as_str()
+                ),
+            }
         }
         for element in elements {
             self.edit(Edit::RemoveElement(name.clone(), element))?;

@@ -6,6 +6,7 @@ use replica::limits::MESSAGES_MAX;
 use replica::{Messages, Replica, Session};
 
 use crate::cluster::Cluster;
+use crate::log::Log;
 use crate::support::{BrowserExt as _, app, page, reopen, signed_in, visited};
 
 const NOTICES: Messages<String> = Messages::new("notices");
@@ -56,6 +57,20 @@ async fn a_failed_request_adds_and_takes_none_and_a_logout_leaves_its_own() {
     browser.expect(&fails, "/", StatusCode::BAD_GATEWAY).await;
     assert_eq!(browser.ok(&show, "/").await, "bye");
     assert_eq!(browser.ok(&show, "/").await, "");
+}
+
+#[tokio::test]
+async fn a_message_that_no_longer_decodes_is_dropped_and_logged() {
+    let session = signed_in(&Replica::local().await.unwrap(), "ada").await;
+    let log = Log::start();
+    session.push(NOTICES, "before").unwrap();
+    session.push(Messages::<u32>::new("notices"), 471_147_u32).unwrap();
+    session.push(NOTICES, "after").unwrap();
+    session.save().await.unwrap();
+    assert_eq!(session.take_all(NOTICES).unwrap(), ["before", "after"]);
+    session.save().await.unwrap();
+    assert!(session.take_all(NOTICES).unwrap().is_empty());
+    assert_eq!((log.count("\"notices\" does not decode"), log.count("471147")), (1, 0));
 }
 
 #[tokio::test]
