@@ -16,11 +16,16 @@ const SCOPE_BYTES_MAX: usize = 255;
 /// no other host of the same domain can plant one.
 pub(super) const HOST_PREFIX: &str = "__Host-";
 
+/// Browsers accept a cookie with this prefix only over TLS. A configured name may have it.
+const SECURE_PREFIX: &str = "__Secure-";
+
 /// Default suffix for the name of the token cookie.
 const TOKEN_SUFFIX: &str = "-token";
 
 /// Suffix for the name of the cookie with the refresh token.
 const REFRESH_TOKEN_SUFFIX: &str = "-refresh";
+
+const ROUTE_KEY: &str = "session.cookie.route_name";
 
 pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     let name_key = "session.cookie.name";
@@ -28,13 +33,6 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     let name = checker.parse(name_key, cookie_name).unwrap_or_else(|| "session".to_owned());
     let own_token_name = checker.parse(token_key, cookie_name);
     let token_name = own_token_name.clone().unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
-    if token_name == name {
-        checker.contradict(
-            (token_key, &format!("{name:?}"), "is the same as"),
-            (name_key, &format!("{name:?}"), "is the same as"),
-            "give the two cookies different names",
-        );
-    }
     let path = checker.parse("session.cookie.path", path).unwrap_or_else(|| "/".to_owned());
     let domain = checker.parse("session.cookie.domain", domain);
     let secure = checker.get("session.cookie.secure").unwrap_or(true);
@@ -56,7 +54,14 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     }
     let host_prefix = checker.get("session.cookie.host_prefix").unwrap_or(true);
     let is_bound = host_prefix && secure && path == "/" && domain.is_none();
-    let prefix = if is_bound { HOST_PREFIX } else { "" };
+    let full = |name: &str| if is_bound { with_host_prefix(name) } else { name.to_owned() };
+    if full(&token_name) == full(&name) {
+        checker.contradict(
+            (token_key, &format!("{token_name:?}"), "is the same as"),
+            (name_key, &format!("{name:?}"), "is the same as"),
+            "give the two cookies different names",
+        );
+    }
     let former_key = "session.cookie.former_name";
     let mut former_name = checker.parse(former_key, cookie_name);
     // Below another path, the prefixed cookies may belong to the application at "/". There the
@@ -64,18 +69,20 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     let claims_prefix = former_name.take_if(|former| !is_bound && *former == name).is_some();
     let had_prefix = claims_prefix || (!is_bound && path == "/");
     for (key, present) in [(name_key, &name), (token_key, &token_name)] {
-        if former_name.as_ref() == Some(present) {
+        if let Some(former) = &former_name
+            && full(former) == full(present)
+        {
             checker.contradict(
-                (former_key, &format!("{present:?}"), "is the same as"),
+                (former_key, &format!("{former:?}"), "is the same as"),
                 (key, &format!("{present:?}"), "is the same as"),
                 "give former_name a different name, or remove it",
             );
         }
     }
     let mut section = CookieSection {
-        name: format!("{prefix}{name}"),
-        token_name: format!("{prefix}{token_name}"),
-        refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
+        name: full(&name),
+        token_name: full(&token_name),
+        refresh_token_name: full(&format!("{name}{REFRESH_TOKEN_SUFFIX}")),
         route_name: None,
         domain,
         path,
@@ -87,9 +94,9 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
     if let Some(name) = former_name {
         let token_name = own_token_name.unwrap_or_else(|| format!("{name}{TOKEN_SUFFIX}"));
         section.former = Some(Box::new(CookieSection {
-            name: format!("{prefix}{name}"),
-            token_name: format!("{prefix}{token_name}"),
-            refresh_token_name: format!("{prefix}{name}{REFRESH_TOKEN_SUFFIX}"),
+            name: full(&name),
+            token_name: full(&token_name),
+            refresh_token_name: full(&format!("{name}{REFRESH_TOKEN_SUFFIX}")),
             ..section.clone()
         }));
     } else if had_prefix {
@@ -97,16 +104,36 @@ pub(super) fn read(checker: &mut Checker<'_>) -> CookieSection {
             domain: None,
             path: "/".to_owned(),
             secure: true,
-            ..section.renamed(|name| format!("{HOST_PREFIX}{name}"))
+            ..section.renamed(with_host_prefix)
         }));
     }
     section.route_name = read_route_name(checker, &section);
+    let names = [
+        (name_key, Some(&section.name)),
+        (token_key, Some(&section.token_name)),
+        (ROUTE_KEY, section.route_name.as_ref()),
+    ];
+    for (key, name) in names {
+        if let Some(name) = name.filter(|name| !secure && name.starts_with(SECURE_PREFIX)) {
+            checker.contradict(
+                (key, &format!("{name:?}"), "conflicts with"),
+                ("session.cookie.secure", &false, "conflicts with"),
+                "browsers accept such a cookie only with secure = true",
+            );
+            break;
+        }
+    }
     section
+}
+
+/// `__Host-` demands all that `__Secure-` does, and takes its place.
+fn with_host_prefix(name: &str) -> String {
+    format!("{HOST_PREFIX}{}", name.strip_prefix(SECURE_PREFIX).unwrap_or(name))
 }
 
 /// Under the name of another cookie, the route would replace that cookie and sign users out.
 fn read_route_name(checker: &mut Checker<'_>, section: &CookieSection) -> Option<String> {
-    checker.parse("session.cookie.route_name", |name| {
+    checker.parse(ROUTE_KEY, |name| {
         if section.has_cookie(name) {
             return Err(Fault::must_be("a name of its own, such as \"replica_route\""));
         }
@@ -161,22 +188,24 @@ impl CookieSection {
     pub(crate) fn with_other_prefix(&self) -> Self {
         self.renamed(|name| match name.strip_prefix(HOST_PREFIX) {
             Some(rest) => rest.to_owned(),
-            None if self.path == "/" => format!("{HOST_PREFIX}{name}"),
+            None if self.path == "/" => with_host_prefix(name),
             None => name.to_owned(),
         })
     }
 }
 
 fn cookie_name(name: &str) -> Result<String, Fault> {
+    let bare = name.strip_prefix(SECURE_PREFIX).unwrap_or(name);
     // Browsers ignore the case of these prefixes.
-    let lower = name.to_ascii_lowercase();
+    let lower = bare.to_ascii_lowercase();
     if lower.starts_with("__host-") || lower.starts_with("__secure-") {
-        let expected = "a name without a prefix; \"__Host-\" is added where it applies";
+        let expected = "a name with no other prefix than \"__Secure-\"; \"__Host-\" is added where \
+                        it applies";
         return Err(Fault::must_be(expected));
     }
     // A subset of RFC 6265 that every proxy passes unchanged.
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed) {
+    if (1..=NAME_BYTES_MAX).contains(&bare.len()) && bare.bytes().all(allowed) {
         return Ok(name.to_owned());
     }
     Err(Fault::must_be("1 to 64 letters, digits, hyphens and underscores, such as \"session\""))

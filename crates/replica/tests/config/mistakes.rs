@@ -173,7 +173,8 @@ const TABLE: &[(&str, &str)] = &[
     // Cookies.
     (
         "[session]\ncookie = { name = \"__Host-sid\" }\n",
-        "session.cookie.name = \"__Host-sid\" must be a name without a prefix; \"__Host-\" is \
+        "session.cookie.name = \"__Host-sid\" must be a name with no other prefix than \
+         \"__Secure-\"; \"__Host-\" is \
          added where it applies",
     ),
     (

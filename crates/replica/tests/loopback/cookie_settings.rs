@@ -48,6 +48,7 @@ async fn users_stay_signed_in_and_their_logout_outlasts_a_rollback() {
     for setting in [
         DOMAIN,
         "path = '/shop', former_name = 'session'",
+        "domain = 'shop.example', name = '__Secure-session'",
         "secure = false",
         "host_prefix = false",
         "same_site = 'strict'",
@@ -139,6 +140,26 @@ async fn a_name_in_use_is_no_former_name() {
     let settings = "session.cookie = { former_name = 'session', secure = true }";
     let error = Replica::local_with(settings).await.unwrap_err();
     assert!(error.to_string().contains("give former_name a different name"), "{error}");
+}
+
+#[tokio::test]
+async fn a_name_may_have_the_prefix_secure() {
+    let start = async |settings| {
+        let settings = format!("session.cookie = {{ name = '__Secure-sid', {settings} }}");
+        Replica::local_with(&settings).await
+    };
+    for (settings, name) in [
+        ("secure = true, path = '/shop'", "__Secure-sid"),
+        ("secure = true, domain = 'shop.example'", "__Secure-sid"),
+        ("secure = true", "__Host-sid"),
+    ] {
+        let app = app(&start(settings).await.unwrap());
+        let mut browser = visited(&app, "/remember").await;
+        assert!(browser.cookies.keys().all(|it| it.starts_with(name)), "{browser:?}");
+        assert_eq!(browser.ok(&app, "/whoami").await, "ada");
+    }
+    let error = start("secure = false").await.unwrap_err();
+    assert!(error.to_string().contains("only with secure = true"), "{error}");
 }
 
 #[tokio::test]
