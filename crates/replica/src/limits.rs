@@ -155,6 +155,14 @@ pub(crate) const ROTATED_IDS_MAX: usize = 16_384;
 #[cfg(feature = "axum")]
 pub(crate) const COOKIES_PER_NAME_MAX: usize = 4;
 
+/// Tenants whose settings a layer keeps, about 2 kB each. Visitors may choose the names.
+#[cfg(feature = "axum")]
+pub(crate) const TENANTS_CACHED_MAX: usize = 4_096;
+
+/// The longest name of such a tenant, in bytes: a host with a port.
+#[cfg(feature = "axum")]
+pub(crate) const CACHED_TENANT_BYTES_MAX: usize = 260;
+
 /// Connected nodes that are not members. If members are agreed at run time, these are nodes that
 /// are about to join. More have to wait.
 pub const STRANGERS_MAX: usize = 64;

@@ -155,7 +155,7 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// `SessionLayer::per_tenant` calls this for each request. The node keeps nothing for a tenant
+    /// `SessionLayer::per_tenant` calls this for you. The node keeps nothing for a tenant
     /// but its sessions. The name may have any length, and its case matters. Tenants do not nest.
     ///
     /// # Errors

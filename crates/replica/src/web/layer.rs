@@ -14,6 +14,7 @@ use tower::{Layer, Service};
 use super::cookies::CookieWriter;
 use super::error::FailedRequest;
 use super::request::{NestedRequest, RequestSession, SignOutOnDrop};
+use super::tenant_cache::TenantCache;
 use crate::config::CookieSection;
 use crate::error::{Error, OpenError};
 use crate::replica::Replica;
@@ -140,10 +141,11 @@ pub(super) struct Settings {
     pub(super) has_spare_cookies: bool,
     pub(super) prolongs_always: bool,
     choose_tenant: Option<Arc<ChooseTenant>>,
+    tenants: Arc<TenantCache>,
 }
 
 impl Settings {
-    fn new(replica: Replica) -> Self {
+    pub(super) fn new(replica: Replica) -> Self {
         Self {
             on_error: None,
             session_header: None,
@@ -154,11 +156,11 @@ impl Settings {
             has_spare_cookies: true,
             prolongs_always: false,
             choose_tenant: None,
+            tenants: Arc::default(),
             replica,
         }
     }
 
-    /// The settings for one request. Nothing is cached, because visitors may choose the names.
     fn for_tenant(&self, name: &str) -> Result<Self, OpenError> {
         let tenant = self.replica.tenant(name)?;
         Ok(Self {
@@ -230,7 +232,7 @@ impl SessionLayer {
         mut self,
         render: impl Fn(&Error, &FailedRequest, Response) -> Response + Send + Sync + 'static,
     ) -> Self {
-        Arc::make_mut(&mut self.settings).on_error = Some(Arc::new(render));
+        self.settings_mut().on_error = Some(Arc::new(render));
         self
     }
 
@@ -266,7 +268,7 @@ impl SessionLayer {
         mut self,
         choose: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        Arc::make_mut(&mut self.settings).choose_tenant = Some(Arc::new(choose));
+        self.settings_mut().choose_tenant = Some(Arc::new(choose));
         self
     }
 
@@ -298,7 +300,7 @@ impl SessionLayer {
     /// change. [`do_not_prolong`](crate::Session::do_not_prolong) still exempts a request.
     #[must_use]
     pub fn prolong_on_every_request(mut self) -> Self {
-        Arc::make_mut(&mut self.settings).prolongs_always = true;
+        self.settings_mut().prolongs_always = true;
         self
     }
 
@@ -312,7 +314,7 @@ impl SessionLayer {
     /// decides.
     #[must_use]
     pub fn without_spare_cookies(mut self) -> Self {
-        Arc::make_mut(&mut self.settings).has_spare_cookies = false;
+        self.settings_mut().has_spare_cookies = false;
         self
     }
 
@@ -335,7 +337,7 @@ impl SessionLayer {
     /// the outermost decides.
     #[must_use]
     pub fn keep_user_across_sites(mut self) -> Self {
-        Arc::make_mut(&mut self.settings).keeps_user = true;
+        self.settings_mut().keeps_user = true;
         self
     }
 
@@ -378,8 +380,14 @@ impl SessionLayer {
     /// sensitive. So never declare a response `public` that depends on the session.
     #[must_use]
     pub fn session_header(mut self, name: HeaderName) -> Self {
-        Arc::make_mut(&mut self.settings).session_header = Some(name);
+        self.settings_mut().session_header = Some(name);
         self
+    }
+
+    fn settings_mut(&mut self) -> &mut Settings {
+        let settings = Arc::make_mut(&mut self.settings);
+        settings.tenants = Arc::default();
+        settings
     }
 }
 
@@ -424,8 +432,8 @@ where
         if let Some(Tenant(name)) = request.extensions().get()
             && (self.settings.choose_tenant.is_some() || !self.settings.replica.is_tenant())
         {
-            match self.settings.for_tenant(name) {
-                Ok(settings) => for_tenant = Some(Arc::new(settings)),
+            match self.settings.tenants.get_or_build(name, || self.settings.for_tenant(name)) {
+                Ok(settings) => for_tenant = Some(settings),
                 Err(error) => {
                     let refusal = Error::from(error).into_response();
                     let refusal = RequestSession::new(&self.settings, &request).render(refusal);

@@ -19,6 +19,7 @@ mod repeat;
 mod request;
 mod same_origin;
 mod serve;
+mod tenant_cache;
 #[cfg(test)]
 mod troubleshooting_tests;
 
