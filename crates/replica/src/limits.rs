@@ -155,6 +155,25 @@ pub(crate) const ROTATED_IDS_MAX: usize = 16_384;
 #[cfg(feature = "axum")]
 pub(crate) const COOKIES_PER_NAME_MAX: usize = 4;
 
+/// Beyond this size of its cookies, in bytes, a browser loses those of some tenants. nginx and Apache
+/// refuse a header of 8 kB; the rest is room for parallel logins.
+#[cfg(feature = "axum")]
+pub(crate) const COOKIE_BYTES_MAX: usize = 7_000;
+
+/// Other tenants that a browser keeps in any case. Its other cookies may be large, behind a proxy
+/// that allows more.
+#[cfg(feature = "axum")]
+pub(crate) const OTHER_TENANTS_MIN: usize = 3;
+
+/// Cookies of other tenants that one response deletes, at least those of one tenant. nginx allows
+/// the headers of a response 4 kB.
+#[cfg(feature = "axum")]
+pub(crate) const TENANT_COOKIES_DELETED_MAX: usize = 12;
+
+/// Other tenants of a request whose last use is read: more than fit into 8 kB with a login each.
+#[cfg(feature = "axum")]
+pub(crate) const OTHER_TENANTS_READ_MAX: usize = 48;
+
 /// Tenants whose settings a layer keeps, about 2 kB each. Visitors may choose the names.
 #[cfg(feature = "axum")]
 pub(crate) const TENANTS_CACHED_MAX: usize = 4_096;

@@ -198,6 +198,12 @@ impl Session {
         Some(Time(u64::from_be_bytes(bytes.try_into().ok()?)))
     }
 
+    /// The last use. `last_access` lags by up to a minute (rule E1), but every write has a stamp.
+    #[must_use]
+    pub fn used_at(&self) -> Time {
+        self.last_access.max(self.version.newest().time())
+    }
+
     /// The keys in the register [`MADE_FROM`](crate::reserved::MADE_FROM).
     pub fn origins(&self) -> impl Iterator<Item = SessionKey> {
         let bytes = self.attributes.register(crate::reserved::MADE_FROM).unwrap_or_default();

@@ -86,7 +86,8 @@ pub(super) fn kind_of(name: &[u8], section: &CookieSection) -> Option<CookieKind
         Some(CookieKind::Guest)
     } else {
         let end = str::from_utf8(suffix.strip_prefix(FORM.as_bytes())?).ok()?;
-        Some(CookieKind::Form(end.to_owned()))
+        // A response may repeat the name.
+        end.bytes().all(|byte| byte.is_ascii_graphic()).then(|| CookieKind::Form(end.to_owned()))
     }
 }
 

@@ -14,6 +14,7 @@ mod health;
 mod layer;
 mod listener;
 mod long_poll;
+mod other_tenants;
 mod refused_cookies;
 mod repeat;
 mod request;

@@ -26,7 +26,7 @@ use super::head::Head;
 use super::layer::{Render, Settings};
 use super::refused_cookies::CookieRefusal;
 use super::same_origin::TrustedOrigin;
-use super::{body_use, event_stream, grpc, repeat};
+use super::{body_use, event_stream, grpc, other_tenants, repeat};
 use crate::error::{Error, OpenError};
 use crate::limits::SLOW_REQUEST;
 use crate::replica::Replica;
@@ -265,6 +265,10 @@ impl RequestSession {
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
         self.write_reply(&reply, response.headers_mut());
+        if !reply.cookies.is_empty() && self.replica().is_tenant() {
+            let headers = response.headers_mut();
+            Box::pin(other_tenants::make_room(self.replica(), &self.0.cookies, headers)).await;
+        }
         if let Some(name) = &self.0.settings.replica.cookie().route_name {
             self.correct_route(name, opened, response.headers_mut());
         }

@@ -1,6 +1,7 @@
 //! One layer for many tenants (promise P12).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::header::HOST;
@@ -8,9 +9,9 @@ use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
 use axum::routing::get;
 use replica::testing::{Browser, cluster_with};
-use replica::{AuthUser, LoginSession, Replica, SessionLayer};
+use replica::{AuthUser, LoginSession, Replica, Session, SessionLayer, SignIn};
 
-use crate::support::{BrowserExt as _, in_time, request, signed_in};
+use crate::support::{BrowserExt as _, COUNT, MONTH, in_time, request, signed_in};
 
 fn host(request: &Parts) -> Option<String> {
     Some(request.headers.get(HOST)?.to_str().ok()?.to_owned())
@@ -139,4 +140,74 @@ async fn one_listener_gets_the_events_of_all_namespaces() {
     assert_eq!(Vec::from_iter(namespaces), ["", "+acme", "admin"]);
     let event = in_time("the own login is reported", own.next()).await.unwrap();
     assert_eq!(event.namespace.as_deref(), Some(""));
+}
+
+/// Tenants by path, with the cookies of a production site.
+async fn companies() -> (Replica, Router) {
+    let node = Replica::local_with("session.cookie.secure = true").await.unwrap();
+    let login = async |session: Session| session.sign_in_with("7", SignIn::new().remember(MONTH));
+    let sessions = SessionLayer::new(&node)
+        .per_tenant(|request| Some(request.uri.path().split('/').nth(1)?.to_owned()));
+    let app = Router::new()
+        .route("/{company}/login", get(login))
+        .route("/{company}/user", get(async |AuthUser(user): AuthUser| user.to_string()))
+        .route("/{company}/visit", get(async |session: Session| session.add(COUNT, 1).map(drop)))
+        .route("/{company}/logout", get(async |session: Session| session.sign_out()))
+        .layer(sessions);
+    (node, app)
+}
+
+/// A request behind nginx with its default buffers.
+async fn through_proxy(browser: &mut Browser, app: &Router, path: &str) {
+    let sent: usize = browser.cookies.iter().map(|(name, value)| name.len() + value.len() + 3).sum();
+    assert!(sent < 8_000, "{path}: {sent} bytes of cookies");
+    let answer = browser.get(app, path).await;
+    assert_eq!(answer.status(), 200, "{path}");
+    let set: usize = answer.headers().iter().map(|(_, value)| value.len() + 20).sum();
+    assert!(set < 4_000, "{path}: {set} bytes of headers");
+}
+
+#[tokio::test]
+async fn a_user_of_200_tenants_on_one_host_can_use_each_and_keeps_the_last_used() {
+    let (node, app) = companies().await;
+    let mut browser = Browser::default();
+    for number in 0..200 {
+        for action in ["login", "user"] {
+            through_proxy(&mut browser, &app, &format!("/company-{number}/{action}")).await;
+        }
+        node.advance_clock(Duration::from_secs(120));
+        through_proxy(&mut browser, &app, "/company-0/user").await;
+    }
+    for number in 193..200 {
+        through_proxy(&mut browser, &app, &format!("/company-{number}/user")).await;
+        through_proxy(&mut browser, &app, &format!("/company-{number}/logout")).await;
+    }
+    assert_eq!(browser.get(&app, "/company-1/user").await.status(), 401);
+    assert_eq!(node.tenant("company-1").unwrap().sessions_of("7").await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn visits_as_a_guest_of_many_tenants_sign_nobody_out() {
+    let (_node, app) = companies().await;
+    let mut browser = Browser::default();
+    through_proxy(&mut browser, &app, "/own/login").await;
+    for number in 0..200 {
+        through_proxy(&mut browser, &app, &format!("/{number}/visit")).await;
+    }
+    through_proxy(&mut browser, &app, "/own/user").await;
+}
+
+#[tokio::test]
+async fn bound_other_tenants_min() {
+    let (_node, app) = companies().await;
+    let mut browser = Browser::default();
+    browser.cookies.insert("another-program".to_owned(), "x".repeat(10_000));
+    for number in 0..6 {
+        browser.ok(&app, &format!("/{number}/login")).await;
+    }
+    let mut signed_in = 0;
+    for number in 0..6 {
+        signed_in += usize::from(browser.get(&app, &format!("/{number}/user")).await.status() == 200);
+    }
+    assert_eq!(signed_in, 4);
 }

@@ -80,24 +80,19 @@ impl LastUse {
         class: EvictionClass,
         slot: &SortedList<Entry>,
     ) -> Self {
-        let mut time = used_at(session);
+        let mut time = session.used_at();
         let is_record = session.header.is_record();
         if is_record || session.attributes.register(REFRESH_TOKEN).is_some() {
             for entry in slot.range(key.prefix_range()).take(RELATED_SESSIONS_MAX) {
                 let other = &entry.session;
                 let is_same_key = is_record && other.header.user == session.header.user;
                 if is_same_key || other.attributes.register(STARTED_BY) == Some(&key.0[..]) {
-                    time = time.max(used_at(other));
+                    time = time.max(other.used_at());
                 }
             }
         }
         Self { class, time, key }
     }
-}
-
-/// The last access lags by up to a minute (rule E1), but every write has a stamp.
-fn used_at(session: &Session) -> Time {
-    session.last_access.max(session.version.newest().time())
 }
 
 /// The slot must be searched, and the budget for that is spent.

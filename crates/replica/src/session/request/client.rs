@@ -57,6 +57,7 @@ pub(crate) enum Initiator {
 }
 
 /// One of our cookies, whatever name the configuration gives it.
+#[derive(Clone)]
 pub(crate) enum CookieKind {
     Id,
     VersionToken,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use session::{EndReason, SessionId, SessionKey};
+use session::{EndReason, SessionId, SessionKey, Time};
 
 use super::SentCookies;
 use crate::session::Session;
@@ -10,7 +10,7 @@ use crate::session::failure::Failure;
 use crate::session::plan::Scope;
 use crate::session::refresh_cookie::CookieChange;
 use crate::session::refresh_token::RefreshToken;
-use crate::session::repository::Repository;
+use crate::session::repository::{Loaded, Repository};
 
 impl SentCookies {
     /// Opens the first live session among the ids. If a session is unavailable, it may still be
@@ -78,6 +78,36 @@ impl SentCookies {
             }
         }
         verified
+    }
+
+    /// Whether these cookies lead to a user, and when they were last used. A login that cannot be
+    /// read counts as in use.
+    pub(crate) async fn last_use(&self, repository: &Repository) -> (bool, Time) {
+        let mut named = Vec::new();
+        for id in &self.ids {
+            named.push((id.key(), self.version_token_of(repository, id).map(str::to_owned)));
+        }
+        for token in self.verified_refresh_tokens(repository) {
+            named.push((token.key(), Some(token.version_token)));
+        }
+        let mut last = (false, Time(0));
+        for (key, text) in named {
+            let version_token = text.and_then(|text| repository.verify(key, &text));
+            last = last.max(match repository.load(key, version_token).await {
+                Ok(Loaded::Session { data, .. }) => (data.header.user.is_some(), data.used_at()),
+                Ok(Loaded::Ended(_) | Loaded::NotFound) => continue,
+                Err(_) => (true, repository.now()),
+            });
+        }
+        last
+    }
+
+    /// Ends what these cookies lead to, because the response deletes them. Best effort.
+    pub(crate) async fn sign_out(&self, repository: &Arc<Repository>) {
+        let ended = self.end_sessions(repository).await;
+        if let Err(Failure { error, .. }) = ended.and(self.end_refresh_tokens(repository).await) {
+            tracing::warn!("a login stays valid although its cookies are deleted: {error}");
+        }
     }
 
     /// Signs out of the sessions of all these ids.
