@@ -122,14 +122,6 @@ pub(crate) const ROTATION_MS: u64 = 60_000;
 /// renewals. An owner that takes longer probably hangs, and any owner will do.
 pub(crate) const FIRST_OWNER_WAIT: Duration = Duration::from_secs(1);
 
-/// How long a request lets a parallel one of its browser finish, before it ends that one's session.
-/// The other request has up to five round trips of 100 ms left.
-pub(crate) const RIVAL_WAIT: Duration = Duration::from_millis(500);
-
-/// How long the session of a superseded sign-in stays. The later sign-in needs a few round trips to
-/// find it, and fails without it. A surplus of devices ends only after a longer time.
-pub(crate) const SUPERSEDED_WAIT: Duration = Duration::from_secs(2);
-
 /// For this long, a client that needs a user and sends a replaced id is told to repeat its request,
 /// in milliseconds. Its new id is on its way, or lost.
 #[cfg(feature = "axum")]
@@ -146,6 +138,14 @@ pub(crate) const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 /// The latest sessions of a user among which the successor of a replaced id is sought. Each costs a
 /// read, and a browser whose response was lost comes back within seconds.
 pub(crate) const SUCCESSOR_CANDIDATES_MAX: usize = 16;
+
+/// Searches for the successor of a replaced id, if sessions are renewed while it reads them.
+pub(crate) const SUCCESSOR_SEARCHES_MAX: usize = 4;
+
+/// Earlier ids of the last minute that a renewed session remembers, 24 bytes each. A logout with one
+/// of them still ends its device. For more, a browser must finish that many renewals while its logout
+/// is on the way.
+pub(crate) const EARLIER_IDS_MAX: usize = 32;
 
 /// Replaced ids that are remembered because requests still send them; 40 bytes each.
 pub(crate) const ROTATED_IDS_MAX: usize = 16_384;

@@ -217,9 +217,9 @@ impl Simulation {
                 && record.causes.ended_us.is_none()
                 && !record.lost
                 && record.acked.iter().any(|write| write.crashed <= write.got);
-            let names =
-                |listed: SessionKey| listed == *key || self.oracle.tokens.get(&listed) == Some(key);
-            if is_alive && !listed.iter().any(|session| names(session.key)) {
+            // A list has one entry for each device.
+            let device = |key: &SessionKey| *self.oracle.tokens.get(key).unwrap_or(key);
+            if is_alive && !listed.iter().any(|session| device(&session.key) == device(key)) {
                 return Err(Violation::by(request.host, "D3", format!("does not list {key:?}")));
             }
         }

@@ -226,9 +226,17 @@ pub const RANGE_PAGE_SESSIONS_MAX: usize = BATCH_DELTAS_MAX;
 /// acknowledgements, in milliseconds. The end of a replaced session may arrive that much later.
 pub const USER_LIMIT_GRACE_MS: u64 = 5_000;
 
-/// Two sign-ins of one user with one kind of browser within this time are a double click, in
+/// Two sign-ins of one user from a browser without a session within this time are a double click, in
 /// milliseconds. Nobody types a password on a second device that fast.
 pub const DOUBLE_CLICK_MS: u64 = 3_000;
+
+/// Sign-ins that share a device: a few clicks, or retries after lost responses. Otherwise one id
+/// could be replayed for any number of sessions that no list shows and no limit counts.
+pub const DEVICE_LOGINS_MAX: usize = 4;
+
+/// The shortest life of the tombstone of a device that is ended by its key, in milliseconds. A
+/// session of it that the writer lacks arrives much sooner.
+pub const EMPTY_DEVICE_KEPT_MS: u64 = 30 * 60_000;
 
 /// Sessions and tombstones that the sweep examines in one tick.
 pub const SWEEP_PER_TICK_MAX: usize = 512;

@@ -367,7 +367,7 @@ pub enum Lifecycle {
     Create(SessionHeader),
     /// The session ends.
     End(EndReason),
-    /// The session begins in place of another one of the same user, which the client ends next.
+    /// The session begins in place of a session or device of the same user, which the client ends next.
     Replace(SessionHeader, SessionKey),
     /// All sessions of a user that began before this time end. The commit has the user's key, or
     /// that of a [`Population`](session::Population).

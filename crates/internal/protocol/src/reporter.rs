@@ -82,6 +82,7 @@ impl Reporter {
         match store.get(key) {
             Some(StateRef::Alive(session)) => Some(SessionEvent::of(key, change, session)),
             Some(StateRef::Ended(_)) => None,
+            None if key.is_device() => None,
             // While this node is catching up, most of the ends that it learns are old.
             None => {
                 let event = SessionEvent { key, change, details: None };

@@ -33,6 +33,7 @@ mod clock;
 pub mod compact;
 mod counter;
 mod delta;
+mod device;
 mod edit;
 mod everybody;
 mod expiry;

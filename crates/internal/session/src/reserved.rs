@@ -6,13 +6,15 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 13] = [
+pub const READ_ONLY: [&str; 15] = [
     LABEL,
     NAMESPACE,
     EXAMPLE,
     OVERFLOW,
     RENEWED,
     MADE_FROM,
+    DEVICE,
+    EARLIER_IDS,
     BROWSER,
     SIGNED_IN,
     PERSISTENT,
@@ -43,8 +45,15 @@ pub const RENEWED: &str = "replica.renewed";
 /// refresh token has them too.
 pub const MADE_FROM: &str = "replica.made-from";
 
-/// A digest of the `User-Agent`, in the session of a sign-in that was made from nothing. Only a limit
-/// of devices needs it.
+/// The key of the device that a session or refresh token belongs to, unless it is its own device.
+pub const DEVICE: &str = "replica.device";
+
+/// In a renewal, the sessions before the one that it was made from, if they were replaced in the
+/// minute before: each key, then that time in eight bytes, big-endian.
+pub const EARLIER_IDS: &str = "replica.earlier-ids";
+
+/// Marks the session of a browser's sign-in that was made from nothing. Only a limit of devices needs
+/// it.
 pub const BROWSER: &str = "replica.browser";
 
 /// When the user signed in: milliseconds since 1970 in eight bytes, big-endian. A refresh token has

@@ -14,6 +14,8 @@ fn the_names_of_stored_attributes_never_change() {
         (reserved::OVERFLOW, "replica.overflow"),
         (reserved::RENEWED, "replica.renewed"),
         (reserved::MADE_FROM, "replica.made-from"),
+        (reserved::DEVICE, "replica.device"),
+        (reserved::EARLIER_IDS, "replica.earlier-ids"),
         (reserved::BROWSER, "replica.browser"),
         (reserved::SIGNED_IN, "replica.signed-in"),
         (reserved::PERSISTENT, "replica.persistent"),
@@ -45,4 +47,10 @@ fn a_stored_token_with_a_side_is_read_whole() {
     };
     let keys = TokenKeys::new(vec![vec![1; 32]], b"a").unwrap();
     assert_eq!(keys.verify_with_side(SessionKey([3; 16]), stored), Ok((token, Some(side))));
+}
+
+#[test]
+fn the_device_of_a_session_that_names_none_never_changes() {
+    let key = SessionKey(*b"abcdefghijklmnop");
+    assert_eq!(session::AttributeMap::default().device(key), SessionKey(*b"abcdefghijkl\0dev"));
 }

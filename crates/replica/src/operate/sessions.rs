@@ -188,8 +188,9 @@ impl Replica {
         self.repository.refuse_if_withdrawn()?;
         let loaded = self.repository.load_any(handle.0, None).await;
         let mut report: Option<AckReport> = None;
-        if loaded.map_err(|_| OpenError::Unavailable)?.belongs_to(&user) {
-            report = self.repository.force_end(handle.0).await?;
+        let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
+        if let Some(device) = loaded.device_of(handle.0, &user) {
+            report = self.repository.force_end(handle.0, Some(device)).await?;
         }
         Ok(EndedAll { ended: report.iter().count(), report: report.unwrap_or_default() })
     }

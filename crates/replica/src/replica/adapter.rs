@@ -85,7 +85,7 @@ impl Replica {
     /// No node with the sessions of its user answers.
     #[doc(hidden)]
     pub async fn end_successor_of(&self, id: &SessionId) -> Result<()> {
-        Ok(self.repository.sign_out_successor(id.key(), |_| true).await?)
+        Ok(self.repository.sign_out_continuation(id.key()).await?)
     }
 
     /// True if an operator has signed everybody out since the session `id` was `created`, as far as

@@ -30,7 +30,7 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// The list has the live sessions on all nodes, the latest login first, at most 1,000.
+    /// The list has one live session of each device, on all nodes, the latest login first, at most 1,000.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes, or
@@ -80,7 +80,7 @@ impl Replica {
         Ok(EndedAll { ended, report })
     }
 
-    /// Ends one session of a user, on all nodes; false if the user has no such session.
+    /// Ends one session of a user with its device, on all nodes; false if the user has no such session.
     ///
     /// See the example of [`sessions_of`](Self::sessions_of).
     ///
@@ -96,15 +96,15 @@ impl Replica {
         self.repository.refuse_if_withdrawn()?;
         let loaded = self.repository.load_any(session.0, None).await;
         let loaded = loaded.map_err(|_| OpenError::Unavailable)?;
-        if loaded.belongs_to(&user) {
-            return Ok(self.repository.force_end(session.0).await?.is_some());
+        if let Some(device) = loaded.device_of(session.0, &user) {
+            return Ok(self.repository.force_end(session.0, Some(device)).await?.is_some());
         }
         // Rule unrestored-is-not-absent (J7). Only the key says whose session that may be.
         if self.shared.driver.may_restore_sessions()
             && session.0.prefix() == user.key().prefix()
             && matches!(loaded, Loaded::NotFound)
         {
-            self.repository.force_end(session.0).await?;
+            self.repository.force_end(session.0, None).await?;
         }
         Ok(false)
     }
@@ -132,8 +132,9 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// The edits count as a use of the session. It cannot be signed in or renewed, because its
-    /// browser could not learn the new id.
+    /// The edits count as a use of the session, and also reach the other sessions that a double click
+    /// has given its device. It cannot be signed in or renewed, because its browser could not learn
+    /// the new id.
     ///
     /// # Errors
     /// As for [`sessions_of`](Self::sessions_of), and
@@ -141,7 +142,7 @@ impl Replica {
     pub async fn open_one(&self, user: &str, session: SessionHandle) -> Result<Option<Session>> {
         let user = self.repository.user_name(user)?;
         let session = self.open_by_handle(session).await?;
-        Ok(session.filter(|session| session.belongs_to(&user)))
+        Ok(session.filter(|it| it.belongs_to(&user)).inspect(Session::edit_whole_device))
     }
 
     /// Like [`open_one`](Self::open_one), whoever the user is. For adapters, which must not show the

@@ -192,7 +192,7 @@ impl Session {
                 return Box::pin(self.log_in(&mut new, end_others_of, commit)).await;
             }
             Action::Write { key, context, edits } => self.write(key, context, edits).await,
-            Action::End { key, context } => Box::pin(self.end(key, context)).await,
+            Action::End { key, context, device } => Box::pin(self.end(key, context, device)).await,
             Action::Nothing => Ok(AckReport::default()),
         };
         let report = match committed {
@@ -224,7 +224,7 @@ impl Session {
         self.touch_refresh_token(copy);
     }
 
-    fn ack_level(&self) -> Ack {
+    pub(super) fn ack_level(&self) -> Ack {
         let own = self.working().options.ack_level;
         own.unwrap_or_else(|| self.repository().config.replication().ack)
     }
@@ -240,7 +240,12 @@ impl Session {
             edits.push(mark);
         }
         let now = self.repository().now();
+        let for_siblings = self.working().options.edits_device.then(|| edits.clone());
         let receipt = self.repository().write(key, context, edits, self.ack_level()).await?;
+        if let Some(edits) = for_siblings {
+            // The edits have taken effect in part.
+            Box::pin(self.write_to_siblings(key, &edits)).await.or(Err(CommitError::Unknown))?;
+        }
         let copy = TouchedCopy::of(&self.working().data);
         let is_touched = self.working().note_write(&receipt, now);
         if is_touched {

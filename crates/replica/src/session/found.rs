@@ -13,6 +13,8 @@ pub(super) struct Found {
     /// The session that the client named and no node knows, with its version token. It may live in
     /// another cluster, so it is remembered even after this request has created a session.
     pub(super) unknown: Option<Box<(SessionKey, Option<VersionToken>)>>,
+    /// The device of the last signed-in session that the request has read or created.
+    pub(super) device: Option<SessionKey>,
     /// True if the reload before a renewal has found the session ended.
     pub(super) has_ended: bool,
     /// The version at which the request read the session.

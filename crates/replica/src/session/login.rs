@@ -4,35 +4,25 @@
 use std::pin::pin;
 
 use protocol::limits::EDITS_MAX;
-use protocol::{Ack, AckReport, CommitReceipt, Copies, UserSession};
+use protocol::{AckReport, CommitReceipt};
 use session::reserved::ENDED_BY;
 use session::{
-    AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Timestamp,
-    Tombstone, UserName, VersionVector,
+    AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Tombstone,
+    UserName, VersionVector,
 };
 
 use crate::cluster::driver::{Creation, millis};
 use crate::error::CommitError;
-use crate::limits::{FIRST_OWNER_WAIT, RIVAL_WAIT, ROTATION_MS};
+use crate::limits::FIRST_OWNER_WAIT;
 use crate::session::Session;
 use crate::session::commit::RunningCommit;
+use crate::session::earlier_ids;
 use crate::session::failure::Failure;
 use crate::session::plan::SessionAction;
 use crate::session::refresh_token::start_once;
 use crate::session::repository::{FailedCreation, Loaded, Repository, worst_report};
-use crate::session::successor::Successor;
 use crate::session::time::TimeLimit;
 use crate::session::working_copy::{NewSession, OldSession};
-
-/// The error of a sign-in that has succeeded, but leaves the browser to a later, parallel one.
-pub(super) const SUPERSEDED: CommitError = CommitError::Gone(Some(EndReason::Rotated));
-
-/// A new session that parallel requests of its client may yet supersede.
-struct Own<'v> {
-    key: SessionKey,
-    version: &'v VersionVector,
-    created: Timestamp,
-}
 
 /// A new session whose id the client may learn.
 struct Created {
@@ -46,7 +36,7 @@ impl Session {
     /// Gives the client a new session. Each step waits for the one before it:
     ///
     /// 1. The new session is stored.
-    /// 2. The old session ends. A failure up to here leaves the client with its old id.
+    /// 2. The old session ends, at a sign-in with its device. A failure up to here leaves the client with its old id.
     /// 3. The old refresh token ends.
     /// 4. The other sessions of `end_others_of` end.
     /// 5. The new refresh token is stored, so that step 4 cannot end it.
@@ -71,27 +61,27 @@ impl Session {
             }
         };
         commit.succeed(receipt.report);
-        self.working().note_creation(&new.step, key, id, header, receipt.version);
+        {
+            let mut working = self.working();
+            working.note_creation(&new.step, key, id, header, receipt.version);
+            let own_device = || working.data.attributes.started_by(key).unwrap_or(key).own_device();
+            working.found.device = Some(new.device.unwrap_or_else(own_device));
+        }
         self.end_replaced_refresh_token(new).await;
         let others_ended = match end_others_of {
             Some(user) => Box::pin(self.end_others(user)).await,
             None => Ok(receipt.report),
         };
-        self.create_refresh_token(new).await;
+        self.create_refresh_token(key, new).await;
         Ok(worst_report(receipt.report, others_ended?))
     }
 
     /// A sign-in has failed, and the sign-out before it is still planned. That must neither fail the
     /// parallel request that has won, nor delete the cookies of its sign-in.
     async fn spare_winner(&self, new: &NewSession, error: &CommitError) {
-        let repository = self.repository();
-        let mut has_new_login = *error == SUPERSEDED;
-        if let (CommitError::Refused(EditError::Changed(_)), Some(old)) = (error, &new.old) {
-            tokio::time::sleep(RIVAL_WAIT).await;
-            let successors = repository.successors_of(old, new, |_| true).await;
-            has_new_login = successors.is_some_and(|all| all.iter().any(|it| !it.is_renewal()));
-        }
-        if has_new_login {
+        if let (CommitError::Refused(EditError::Changed(_)), Some(old)) = (error, &new.old)
+            && self.repository().is_replaced_by_sign_in(old).await
+        {
             self.working().plan.finish_step();
         }
     }
@@ -110,31 +100,24 @@ impl Repository {
         }
         let id = new.promised_id.clone().unwrap_or_else(|| self.generate_id(new.user.as_ref()));
         let key = id.key();
-        let successor = self.successor_to_replace(new).await;
-        if let Some(successor) = &successor
-            && let SessionAction::SignIn { starts_empty: false, .. } = new.step
-        {
-            successor.pass_attributes_to(&mut new.content);
-        }
-        let same_device = match (&successor, &new.old) {
-            (Some(successor), _) => Some(successor.key),
-            (None, Some(old)) if old.user.is_some() && old.user == new.user => Some(old.key),
-            (None, _) => None,
-        };
+        let lost_device = Box::pin(self.continue_earlier_login(new)).await?;
+        let replaced_device = lost_device.or_else(|| new.old.as_ref()?.device);
 
-        let (header, mut receipt) = self.store_new_session(key, new, same_device).await?;
+        let (header, mut receipt) = self.store_new_session(key, new, replaced_device).await?;
 
-        let own = Own { key, version: &receipt.version, created: header.created };
-        if let Some(successor) = successor {
-            self.show_to_rivals(new, &own).await;
-            let mut rivals = self.parallel_sign_ins(new, &new.replaced_keys, &own).await;
-            rivals.retain(|rival| rival.key != successor.key);
-            self.end_successor(successor).await;
-            self.keep_latest(rivals, &own).await?;
+        if let Some(device) = lost_device {
+            // Best effort: the sign-in holds anyway.
+            let _ = self.end(device, VersionVector::new(), EndReason::Rotated).await;
         }
         if let Some(old) = &new.old {
-            let report = self.take_place_of(old, new, &own).await?;
-            receipt.report = worst_report(receipt.report, report);
+            match self.take_place_of(old, new, key).await {
+                Ok(report) => receipt.report = worst_report(receipt.report, report),
+                Err(failure) => {
+                    // The old session may have ended by a logout, which its copy must not outlive.
+                    let _ = self.end(key, receipt.version, EndReason::Rotated).await;
+                    return Err(failure);
+                }
+            }
         }
         if let Some((unknown, seen)) = self.unknown_to_replace(new) {
             let ended = self.end(unknown, seen, EndReason::Rotated).await;
@@ -146,16 +129,19 @@ impl Repository {
 
     // --- the new session ---
 
-    /// Edits beyond the limit of one commit follow in further commits. The session `same_device`
+    /// Edits beyond the limit of one commit follow in further commits. The `replaced_device`
     /// does not count for `session.max_per_user`.
     async fn store_new_session(
         &self,
         key: SessionKey,
         new: &mut NewSession,
-        same_device: Option<SessionKey>,
+        replaced_device: Option<SessionKey>,
     ) -> Result<(SessionHeader, CommitReceipt), Failure> {
         let level = new.ack_level.unwrap_or_else(|| self.config.replication().ack);
-        let creation = self.creation(new, same_device);
+        let creation = self.creation(new, replaced_device);
+        new.device.take_if(|_| !new.has_room_for_device);
+        new.marks.extend(new.device.map(Edit::name_device));
+        new.marks.extend(earlier_ids::to_edit(&new.earlier_ids, self.now()));
         // The marks must be in the first commit.
         let mut edits = self.origin_marks();
         edits.extend_from_slice(&new.marks);
@@ -237,47 +223,45 @@ impl Repository {
         }
     }
 
-    /// Ends the session `old`, in whose place `own` was created. If that fails, `own` ends instead.
+    /// Ends the session `old`, in whose place `own` was created.
     async fn take_place_of(
         &self,
         old: &OldSession,
         new: &NewSession,
-        own: &Own<'_>,
+        own: SessionKey,
     ) -> Result<AckReport, Failure> {
-        let failure = match self.end_old_session(old, new, own).await {
-            Ok(Some(report)) => {
-                // Each owner may have ended its own copy for another sign-in.
-                if old.conditions.is_empty() && self.driver.owns(old.key) {
-                    let rivals = self.parallel_sign_ins(new, &[old.key], own).await;
-                    self.keep_latest(rivals, own).await?;
-                }
-                return Ok(report);
+        if let Some(report) = self.end_old_session(old, new, own).await? {
+            // Another owner may have ended its own copy for a sign-in, and the device with it.
+            if new.step == SessionAction::Renew && self.has_ended_here(own).await {
+                return Err(CommitError::Gone(None).into());
             }
-            Ok(None) if !old.is_available => return Ok(AckReport::default()),
-            Ok(None) => match self.load(old.key, None).await {
-                Ok(Loaded::Ended(Tombstone { reason: EndReason::Rotated, .. }))
-                    if old.conditions.is_empty() && new.step.is_sign_in() =>
-                {
-                    self.show_to_rivals(new, own).await;
-                    let rivals = self.parallel_sign_ins(new, &[old.key], own).await;
-                    // The successor of a signed-in session may have been signed out. A copy of the
-                    // old one must not outlive that.
-                    if old.user.is_none() || rivals.iter().any(|rival| !rival.is_renewal()) {
-                        self.keep_latest(rivals, own).await?;
-                        return Ok(AckReport::default());
-                    }
-                    CommitError::Gone(None).into()
+            return Ok(report);
+        }
+        if !old.is_available {
+            return Ok(AckReport::default());
+        }
+        let error = match self.load(old.key, None).await {
+            Ok(Loaded::Ended(Tombstone { reason: EndReason::Rotated, .. }))
+                if old.conditions.is_empty() && new.step.is_sign_in() =>
+            {
+                // A renewal may have revoked rights that the copy of this request still has.
+                if old.device.is_none() || self.is_replaced_by_sign_in(old).await {
+                    return Ok(AckReport::default());
                 }
-                Ok(Loaded::Ended(tombstone)) => old.error_after(tombstone.reason).into(),
-                // The first owner knows of an end that has yet to arrive here.
-                Ok(Loaded::Session { .. }) => old.error_after(EndReason::Rotated).into(),
-                Ok(Loaded::NotFound) | Err(_) => CommitError::Gone(None).into(),
-            },
-            Err(failure) => failure,
+                CommitError::Gone(None)
+            }
+            Ok(Loaded::Ended(tombstone)) => old.error_after(tombstone.reason),
+            // The first owner knows of an end that has yet to arrive here.
+            Ok(Loaded::Session { .. }) => old.error_after(EndReason::Rotated),
+            Ok(Loaded::NotFound) | Err(_) => CommitError::Gone(None),
         };
-        // The old session may have ended by a logout, which its copy must not outlive.
-        let _ = self.end(own.key, own.version.clone(), EndReason::Rotated).await;
-        Err(failure)
+        Err(error.into())
+    }
+
+    /// Only a sign-in ends the device as rotated. The renewal of a guest counts as one.
+    async fn is_replaced_by_sign_in(&self, old: &OldSession) -> bool {
+        let end = self.driver.tombstone(old.device.unwrap_or(old.key)).await;
+        end.is_some_and(|end| end.reason == EndReason::Rotated)
     }
 
     /// `None` if another request has ended it. The first owner decides between renewals, and on
@@ -286,16 +270,14 @@ impl Repository {
         &self,
         old: &OldSession,
         new: &NewSession,
-        own: &Own<'_>,
+        own: SessionKey,
     ) -> Result<Option<AckReport>, Failure> {
-        let end =
-            |conditions| self.end_if(old.key, old.context.clone(), EndReason::Rotated, conditions);
-        // Without a user, nothing lists the other successors, and a condition holds only once.
-        let is_only_successor = async || {
-            let rivals = self.successors_of(old, new, |other| other.key != own.key).await;
-            rivals.is_some_and(|rivals| rivals.is_empty())
-                && (new.user.is_some() || old.conditions.is_empty())
+        let device = old.device.filter(|_| new.step.is_sign_in());
+        let end = |mut edits: Vec<Edit>| {
+            edits.extend(device.map(Edit::name_device));
+            self.end_if(old.key, old.context.clone(), EndReason::Rotated, edits)
         };
+        let is_own_end = || Box::pin(self.may_have_ended(old, new, own));
         let answer = if old.conditions.is_empty() && new.step == SessionAction::Renew {
             // No session stores this name, so the condition only chooses the executor.
             let name = AttributeName::from_static(ENDED_BY);
@@ -306,7 +288,7 @@ impl Repository {
                 Ok(answer) => answer,
                 Err(_) => match end(Vec::new()).await? {
                     // The end that has come first may be that of this request.
-                    None if is_only_successor().await => at_first_owner.await,
+                    None if is_own_end().await => at_first_owner.await,
                     // The other successor may be signed out during the wait, and then looks absent.
                     None => return Ok(at_first_owner.await.unwrap_or(None)),
                     ended => Ok(ended),
@@ -322,71 +304,20 @@ impl Repository {
             return Ok(Some(report));
         }
         // The executor may have ended the session for this request before it crashed.
-        Ok(is_only_successor().await.then_some(AckReport { asked: 1, got: 0 }))
+        Ok(is_own_end().await.then_some(AckReport { asked: 1, got: 0 }))
     }
 
-    /// The sessions of the new user that were made from `old` and `may_be` meant. `None` unless
-    /// `old` is known to be replaced: after a logout, nothing may continue it.
-    async fn successors_of(
-        &self,
-        old: &OldSession,
-        new: &NewSession,
-        may_be: impl Fn(&UserSession) -> bool,
-    ) -> Option<Vec<Successor>> {
-        self.driver.tombstone(old.key).await.filter(|end| end.reason == EndReason::Rotated)?;
-        let Some(user) = &new.user else { return Some(Vec::new()) };
-        self.find_successors(user.key(), &[old.key], may_be).await.ok()
-    }
-
-    /// Waits until all owners have `own`, by writing its marks again. A sign-in that has not ended
-    /// the old session has waited for no such round, so two of them could miss each other.
-    async fn show_to_rivals(&self, new: &NewSession, own: &Own<'_>) {
-        let _ = self.write(own.key, own.version.clone(), new.marks.clone(), Ack::All).await;
-    }
-
-    /// For a sign-in: the other sessions of its user that were just made from the `replaced` keys.
-    async fn parallel_sign_ins(
-        &self,
-        new: &NewSession,
-        replaced: &[SessionKey],
-        own: &Own<'_>,
-    ) -> Vec<Successor> {
-        let SessionAction::SignIn { user, .. } = &new.step else { return Vec::new() };
-        let earliest = own.created.hlc.time().minus(ROTATION_MS);
-        let is_rival = |other: &UserSession| other.key != own.key && other.last_access >= earliest;
-        let find = || self.find_successors(user.key(), replaced, is_rival);
-        // Without the list, the user has one session more until it expires.
-        let rivals = find().await.unwrap_or_default();
-        if rivals.is_empty() || self.config.replication().copies == Copies::All {
-            return rivals;
+    /// True if `old` is replaced, and by no other session than `own` as far as the nodes know.
+    async fn may_have_ended(&self, old: &OldSession, new: &NewSession, own: SessionKey) -> bool {
+        let end = self.driver.tombstone(old.key).await;
+        if end.is_none_or(|end| end.reason != EndReason::Rotated) {
+            return false;
         }
-        // A node without a copy saves the round trip for this list, and hands its id out. That
-        // response must leave while the id is valid, and before the response that replaces it.
-        tokio::time::sleep(RIVAL_WAIT).await;
-        find().await.unwrap_or(rivals)
-    }
-
-    /// The latest of parallel sign-ins ends the others. They fail, so that their cookies cannot
-    /// replace its own.
-    async fn keep_latest(&self, rivals: Vec<Successor>, own: &Own<'_>) -> Result<(), Failure> {
-        if rivals.iter().any(|rival| !rival.is_renewal() && rival.created() > own.created) {
-            self.end_later(own.key, own.version.clone());
-            return Err(SUPERSEDED.into());
+        match &new.user {
+            Some(user) => self.is_only_successor(user, old.key, own).await,
+            // Nothing lists the other successors, and a condition holds only once.
+            None => old.conditions.is_empty(),
         }
-        for rival in rivals {
-            self.end_successor(rival).await;
-        }
-        Ok(())
-    }
-
-    /// For a sign-in with a replaced id: the session of the same user that was made from that id.
-    async fn successor_to_replace(&self, new: &NewSession) -> Option<Successor> {
-        let SessionAction::SignIn { user, .. } = &new.step else { return None };
-        if new.old.is_some() {
-            return None;
-        }
-        let found = self.find_successors(user.key(), &new.replaced_keys, |_| true).await;
-        found.ok()?.into_iter().next()
     }
 
     /// The session that a login replaces, if no node knows it although it may live. One that a

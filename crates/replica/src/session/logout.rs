@@ -5,9 +5,7 @@ use session::{EndReason, SessionKey, Time, UserName, VersionVector};
 
 use crate::session::Session;
 use crate::session::failure::Failure;
-use crate::session::login_time;
 use crate::session::repository::worst_report;
-use crate::session::successor::Successor;
 
 impl Session {
     /// Ends the session, and all that could sign the visitor in again.
@@ -23,29 +21,25 @@ impl Session {
             return Ok(None);
         }
         self.working().done.has_signed_out = true;
-        let key = self.signed_in_key().filter(|_| reason == EndReason::Logout);
-        let signed_in_at = login_time::of(&self.working().data);
         // This begins at once, so it holds even if the next step fails.
         let refresh_tokens_ended = self.end_refresh_tokens(reason);
         let report = self.run_next_action().await?;
         self.end_unknown().await?;
         refresh_tokens_ended.await?;
         self.end_renewal().await?;
-        if let Some(key) = key {
-            self.repository().sign_out_parallel_renewal(key, signed_in_at).await?;
-        }
         self.working().note_sign_out();
         Ok(report)
     }
 
-    /// Ends the session of this request.
+    /// Ends the session of this request, and this `device`.
     pub(super) async fn end(
         &self,
         key: SessionKey,
         context: VersionVector,
+        device: Option<SessionKey>,
     ) -> Result<AckReport, Failure> {
         let reason = self.working().plan.end_reason();
-        let report = self.repository().end(key, context, reason).await?;
+        let report = self.repository().end_with_device(key, context, reason, device).await?;
         self.working().note_end(None);
         Ok(report.unwrap_or_default())
     }
@@ -68,7 +62,8 @@ impl Session {
         let Some(key) = working.found.key() else { return };
         let seen = working.found.seen.clone();
         drop(working);
-        self.repository().end_detached(key, seen, EndReason::Logout);
+        // A logout would end its device, and so refuse the next attempt with the same id.
+        self.repository().end_detached(key, seen, EndReason::Forced);
     }
 
     /// Ends the session that the client named, although no node knew it: another cluster may.
@@ -83,12 +78,24 @@ impl Session {
         Ok(())
     }
 
-    /// For a sign-out with a replaced id: ends the session whose cookies may still be on their way,
-    /// unless it began with a sign-in. Otherwise a planted id could sign its victim out.
+    /// For a sign-out with a replaced id: ends the device whose new cookies may be on their way.
     async fn end_renewal(&self) -> Result<(), Failure> {
         let replaced_keys = self.working().replaced_keys();
         for key in replaced_keys {
-            self.repository().sign_out_successor(key, Successor::is_renewal).await?;
+            self.repository().sign_out_renewal(key).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the device if another request has replaced this session. That may be a thief's, who could
+    /// renew faster than single sessions end.
+    #[cfg(feature = "axum")]
+    pub(super) async fn end_device_if_replaced(&self) -> Result<(), Failure> {
+        let device = self.working().device();
+        if let Some(device) = device
+            && self.earlier_end().await == Some(EndReason::Rotated)
+        {
+            self.repository().force_end(device, None).await?;
         }
         Ok(())
     }
@@ -107,12 +114,12 @@ impl Session {
             repository.refuse_if_withdrawn()?;
         }
         let mut report = repository.end_before(user, time).await?;
+        let own_device = own.and_then(|_| self.working().device());
         // The clock of another node may have been ahead when they began.
-        for session in repository.list(user.key()).await? {
-            if Some(session.key) != own {
-                let ended = repository.force_end(session.key).await?;
-                report = worst_report(report, ended.unwrap_or_default());
-            }
+        for (key, data) in repository.load_all_of(user, own.as_slice()).await? {
+            let device = Some(data.attributes.device(key)).filter(|it| Some(*it) != own_device);
+            let ended = repository.force_end(key, device).await?;
+            report = worst_report(report, ended.unwrap_or_default());
         }
         Ok(report)
     }

@@ -9,6 +9,8 @@ mod attributes;
 mod commit;
 #[cfg(feature = "axum")]
 mod csrf;
+mod device;
+mod earlier_ids;
 mod ended;
 pub(crate) mod events;
 mod example_mark;

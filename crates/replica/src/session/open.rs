@@ -55,7 +55,7 @@ impl Session {
                 if !lost.is_empty() {
                     seen.retain(|incarnation| lost.get(incarnation).is_none());
                 }
-                WorkingCopy::new(*data, repository.config.session().limits)
+                WorkingCopy::of_session(key, *data, repository.config.session().limits)
             }
             Ok(Loaded::Ended(tombstone)) => return Self::after_end(repository, id, tombstone),
             Ok(Loaded::NotFound) => {
@@ -110,7 +110,7 @@ impl Session {
         let Loaded::Session { data, .. } = repository.load(key, None).await? else {
             return Ok(None);
         };
-        let mut working = WorkingCopy::new(*data, repository.config.session().limits);
+        let mut working = WorkingCopy::of_session(key, *data, repository.config.session().limits);
         working.found.presence = Presence::Exists { key, id: None };
         // No response can give its browser another id. Its next request may reach any node, and
         // must find the edits there.

@@ -178,6 +178,8 @@ pub(crate) struct Exchanged {
     pub(crate) lifetime: Lifetime,
     pub(crate) stamp: Option<StampDigest>,
     pub(crate) signed_in: Option<Time>,
+    /// `None` if the token is its own device.
+    pub(crate) device: Option<SessionKey>,
     /// The session that the token started before, if it is another one.
     pub(crate) earlier: Option<SessionId>,
     /// The header of the token itself.
@@ -325,7 +327,7 @@ impl Repository {
                 RefreshVerdict::Reused => {
                     self.refuse_if_withdrawn()?;
                     tracing::warn!("a refresh token was used twice: its sessions end");
-                    END_ORIGIN.scope(EndOrigin::TokenReuse, self.force_end(key)).await?;
+                    END_ORIGIN.scope(EndOrigin::TokenReuse, self.force_end(key, None)).await?;
                     return Err(RefreshError::Reused.into());
                 }
             };
@@ -340,10 +342,20 @@ impl Repository {
             let label = data.attributes.register(LABEL).and_then(|label| Json::decode(label).ok());
             let stamp = StampDigest::stored_in(&data);
             let signed_in = data.recorded_sign_in();
+            let device = data.attributes.recorded_device(key);
             let header = data.header;
             let expires = system_time(last_access.plus(header.idle_ms).min(header.hard_deadline));
             let refreshed = Refreshed { user, token, label, expires };
-            return Ok(Exchanged { refreshed, id, lifetime, stamp, signed_in, earlier, header });
+            return Ok(Exchanged {
+                refreshed,
+                id,
+                lifetime,
+                stamp,
+                signed_in,
+                device,
+                earlier,
+                header,
+            });
         }
         Err(Failure::unavailable(Some(UnavailableReason::Overloaded)).into())
     }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use protocol::TouchedCopy;
-use session::reserved::{LABEL, MADE_FROM, PROLONGS_REFRESH_TOKEN, SIGNED_IN, STAMP};
+use session::reserved::{DEVICE, LABEL, MADE_FROM, PROLONGS_REFRESH_TOKEN, SIGNED_IN, STAMP};
 use session::{Edit, EndReason, SessionKey, UserName, VersionVector};
 
+use crate::error::{CommitError, Error};
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::plan::SessionAction;
@@ -100,34 +101,29 @@ impl Session {
         }
     }
 
-    /// Creates the planned refresh token for the new session.
-    pub(super) async fn create_refresh_token(&self, new: &NewSession) {
+    /// Creates the planned refresh token for the new session `key`.
+    pub(super) async fn create_refresh_token(&self, key: SessionKey, new: &NewSession) {
         let repository = self.repository();
         let Some(planned) = self.working().plan.refresh_token.take() else { return };
         let Some(user) = &new.user else { return };
         let mut inherited = self.working().data.to_edits();
         inherited.retain(|edit| [LABEL, STAMP, SIGNED_IN].contains(&edit.name().as_str()));
-        // It must not displace a device if a parallel sign-in has just replaced its session.
-        inherited
-            .extend(new.marks.iter().filter(|mark| mark.name().as_str() == MADE_FROM).cloned());
+        // A sign-in with the replaced id must find it after its session has expired.
+        let is_inherited = |mark: &&Edit| [DEVICE, MADE_FROM].contains(&mark.name().as_str());
+        inherited.extend(new.marks.iter().filter(is_inherited).cloned());
         match Box::pin(repository.store_refresh_token(*planned, user, inherited)).await {
             // The request that has ended the session could not end this token yet.
-            Ok((token, _)) if self.has_ended_here().await => {
+            Ok((token, _)) if repository.has_ended_here(key).await => {
                 drop(repository.end_refresh_token(&token, EndReason::Rotated));
             }
             Ok((token, header)) => {
                 let expires = cookie_expiry(&header, header.created.hlc.time());
                 self.working().refresh_cookie.change = CookieChange::Set((token, expires));
             }
+            // Its device has ended.
+            Err(Error::Commit(CommitError::Gone(_))) => {}
             Err(error) => tracing::warn!("a visitor will not stay signed in: {error}"),
         }
-    }
-
-    /// True if this node knows, without asking another, that the session has ended.
-    async fn has_ended_here(&self) -> bool {
-        let driver = &self.repository().driver;
-        let Some(key) = self.working().found.key() else { return false };
-        driver.owns(key) && driver.tombstone(key).await.is_some()
     }
 
     /// A use of the session has been recorded. Records it for a rolling refresh token too. `copy` is

@@ -16,7 +16,7 @@ use session::{
 use crate::cluster::driver::{Creation, Driver, Report};
 use crate::config::{Config, CookieSection};
 use crate::error::{CommitError, OpenError};
-use crate::limits::{LOST_MAX, ROTATION_MS, SUPERSEDED_WAIT};
+use crate::limits::{LOST_MAX, ROTATION_MS};
 use crate::read_mostly::ReadMostly;
 use crate::runtime::Spawner;
 use crate::session::failure::Failure;
@@ -49,10 +49,12 @@ pub(crate) enum Loaded {
 }
 
 impl Loaded {
-    /// True for a live session of `user`, which is the stored name with its namespace. Unlike
-    /// [`Repository::load`], this includes the sessions of the example service, as lists do.
-    pub(crate) fn belongs_to(&self, user: &UserName) -> bool {
-        matches!(self, Self::Session { data, .. } if data.header.user.as_ref() == Some(user))
+    /// The device of the session `key`, if that is a live session of `user`, which is the stored name
+    /// with its namespace. Unlike [`Repository::load`], this includes the sessions of the example
+    /// service, as lists do.
+    pub(crate) fn device_of(&self, key: SessionKey, user: &UserName) -> Option<SessionKey> {
+        let Self::Session { data, .. } = self else { return None };
+        (data.header.user.as_ref() == Some(user)).then(|| data.attributes.device(key))
     }
 }
 
@@ -148,6 +150,11 @@ impl Repository {
         Err(CommitError::Unknown.into())
     }
 
+    /// True if this node knows, without asking another, that the session has ended.
+    pub(super) async fn has_ended_here(&self, key: SessionKey) -> bool {
+        self.driver.owns(key) && self.driver.tombstone(key).await.is_some()
+    }
+
     /// True if a request that names this replaced session or refresh token may have started before
     /// its browser received the new one.
     pub(crate) fn is_recently_replaced(&self, key: SessionKey) -> bool {
@@ -241,8 +248,21 @@ impl Repository {
         self.end_if(key, context, reason, Vec::new())
     }
 
+    /// Like [`end`](Self::end), and the same write ends the `device`.
+    // Rule device-ends (D20).
+    pub(super) fn end_with_device(
+        &self,
+        key: SessionKey,
+        context: VersionVector,
+        reason: EndReason,
+        device: Option<SessionKey>,
+    ) -> impl Future<Output = Result<Option<AckReport>, Failure>> + use<> {
+        self.end_if(key, context, reason, Vec::from_iter(device.map(Edit::name_device)))
+    }
+
     /// Like [`end`](Self::end), unless one of these conditional edits would fail. With a condition,
-    /// the first owner executes the end, so only one of several parallel ones succeeds.
+    /// the first owner executes the end, so only one of several parallel ones succeeds. Another edit
+    /// may name a device that ends too.
     pub(super) fn end_if(
         &self,
         key: SessionKey,
@@ -264,21 +284,14 @@ impl Repository {
         drop(self.end(key, context, reason));
     }
 
-    /// Ends the session of a sign-in that a parallel one has superseded, in case that one does not.
-    pub(super) fn end_later(&self, key: SessionKey, context: VersionVector) {
-        let driver = self.driver.clone();
-        let lifecycle = Lifecycle::End(EndReason::Rotated);
-        self.spawner.spawn(async move {
-            tokio::time::sleep(SUPERSEDED_WAIT).await;
-            driver
-                .commit(Commit { key, lifecycle, context, edits: Vec::new(), level: Ack::All })
-                .await;
-        });
-    }
-
-    /// Ends a session without its visitor; `None` if it has already ended.
-    pub(crate) async fn force_end(&self, key: SessionKey) -> Result<Option<AckReport>, Failure> {
-        self.end(key, VersionVector::new(), EndReason::Forced).await
+    /// Ends a session and this `device` without their visitor; `None` if the session has already
+    /// ended.
+    pub(crate) async fn force_end(
+        &self,
+        key: SessionKey,
+        device: Option<SessionKey>,
+    ) -> Result<Option<AckReport>, Failure> {
+        self.end_with_device(key, VersionVector::new(), EndReason::Forced, device).await
     }
 
     /// Ends all sessions of a user that began before `time`.

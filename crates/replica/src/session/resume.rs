@@ -3,7 +3,7 @@
 use std::mem::take;
 
 use protocol::UnavailableReason;
-use session::{EditError, EndReason, SessionId, SessionKey, UserName, VersionVector};
+use session::{Edit, EditError, EndReason, SessionId, SessionKey, UserName, VersionVector};
 use sha2::{Digest as _, Sha256};
 
 use crate::error::{CommitError, Error, RefreshError, Result};
@@ -151,6 +151,9 @@ impl Session {
             working.plan.lifetime = *lifetime;
             working.plan.promised_id = Some(id);
             working.edit(link_to(refreshed.token.key())).map_err(Error::from)?;
+            if let Some(device) = exchanged.device {
+                working.edit(Edit::name_device(device)).map_err(Error::from)?;
+            }
             working.set_stamp(*stamp).map_err(Error::from)?;
             working.set_sign_in_time(exchanged.signed_in);
             if exchanged.header.is_rolling() {

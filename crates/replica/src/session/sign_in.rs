@@ -225,10 +225,7 @@ impl Session {
     /// If this session ends elsewhere before the commit, the commit fails with
     /// [`CommitError::Gone`](crate::CommitError::Gone), HTTP 410, and the visitor is not signed in.
     /// The same holds if the response has an error status (see `SessionLayer`). But if another
-    /// sign-in has replaced it, as after a double click, this one succeeds, and replaces the
-    /// session that the other one gave the same user. Of two that run at the same time, only the
-    /// later keeps its session: `save` fails with `Gone` in the earlier, whose response otherwise
-    /// just lacks the cookies.
+    /// sign-in has replaced it, as after a double click, both succeed and count as one device.
     ///
     /// # Errors
     /// The user's name is empty or longer than 255 bytes.
@@ -361,7 +358,8 @@ impl Session {
     ///
     /// A logout handler gets its session from the extractor `LoginSession`.
     ///
-    /// The session ends on all nodes, and a slower request cannot bring it back. The browser's
+    /// The session ends on all nodes, with every other id that a renewal or a double click has given
+    /// this device, and a slower request cannot bring it back. The browser's
     /// cookies are cleared, even if no node knows the session.
     ///
     /// It holds whatever the status of the response, after a panic, and in a streamed body. Later

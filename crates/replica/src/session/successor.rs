@@ -3,22 +3,26 @@
 
 use protocol::UserSession;
 use session::reserved::{self, LABEL, REFRESH_TOKEN, RENEWED};
-use session::{Edit, EndReason, Session as Data, SessionKey, Time, Timestamp, VersionVector};
+use session::{Edit, EndReason, Session as Data, SessionKey, UserName};
 
-use crate::limits::{ROTATION_MS, SUCCESSOR_CANDIDATES_MAX};
+use crate::limits::{ROTATION_MS, SUCCESSOR_CANDIDATES_MAX, SUCCESSOR_SEARCHES_MAX};
+use crate::session::earlier_ids;
 use crate::session::failure::Failure;
-use crate::session::refresh_token::linked_refresh_token;
 use crate::session::repository::{Loaded, Repository};
 
-/// A live session that was made from a replaced one.
-pub(crate) struct Successor {
+/// A live session or refresh token that may be made from a replaced session.
+pub(super) struct Successor {
     pub(super) key: SessionKey,
-    data: Data,
+    pub(super) data: Data,
 }
 
 impl Successor {
-    pub(super) fn created(&self) -> Timestamp {
-        self.data.header.created
+    pub(super) fn device(&self) -> SessionKey {
+        self.data.attributes.device(self.key)
+    }
+
+    fn is_made_from(&self, key: SessionKey) -> bool {
+        self.data.origins().any(|origin| origin == key)
     }
 
     pub(super) fn is_renewal(&self) -> bool {
@@ -39,84 +43,97 @@ impl Successor {
 }
 
 impl Repository {
-    /// Ends the sessions of the same user that have just been made from `key`, if they `are_meant`.
-    pub(crate) async fn sign_out_successor(
-        &self,
-        key: SessionKey,
-        are_meant: fn(&Successor) -> bool,
-    ) -> Result<(), Failure> {
-        let earliest = self.now().minus(ROTATION_MS);
-        let is_recent = |session: &UserSession| session.last_access >= earliest;
-        let successors = self.find_successors(key.any_user(), &[key], is_recent).await?;
-        self.sign_out_recent(successors, are_meant).await
+    /// For a sign-out with the replaced id `key`: ends the device whose renewal has replaced it in the
+    /// last minute. If a sign-in has, the id may be planted, and nothing ends.
+    // Rule device-ends (D20).
+    pub(super) async fn sign_out_renewal(&self, key: SessionKey) -> Result<(), Failure> {
+        let now = self.now();
+        self.sign_out_successors(key, |successor| {
+            let earlier = earlier_ids::of(&successor.data);
+            earlier.iter().any(|id| id.0 == key && earlier_ids::is_recent(id, now))
+        })
+        .await
     }
 
-    /// Call it after the logout of `key`. The tombstone of that logout hides a renewal that has come
-    /// just before it, and a question before the logout could come too early.
-    // Rule login-rotates-id (D2).
-    pub(super) async fn sign_out_parallel_renewal(
-        &self,
-        key: SessionKey,
-        signed_in_at: Option<Time>,
-    ) -> Result<(), Failure> {
+    /// The same for an adapter, all of whose successors continue their session.
+    pub(crate) async fn sign_out_continuation(&self, key: SessionKey) -> Result<(), Failure> {
         let earliest = self.now().minus(ROTATION_MS);
-        // A renewal is listed with the time of its login, if it records that, or else with its own.
-        let may_be = |session: &UserSession| {
-            let created = session.created.hlc.time();
-            Some(created) == signed_in_at || created >= earliest
-        };
-        // A logout must work without the owners (rule D7).
-        let successors = self.find_successors(key.any_user(), &[key], may_be).await;
-        self.sign_out_recent(successors.unwrap_or_default(), Successor::is_renewal).await
+        self.sign_out_successors(key, |successor| {
+            successor.is_made_from(key) && successor.data.header.created.hlc.time() >= earliest
+        })
+        .await
     }
 
-    async fn sign_out_recent(
+    async fn sign_out_successors(
         &self,
-        successors: Vec<Successor>,
-        are_meant: fn(&Successor) -> bool,
+        key: SessionKey,
+        is_meant: impl Fn(&Successor) -> bool,
     ) -> Result<(), Failure> {
         let earliest = self.now().minus(ROTATION_MS);
-        for found in successors {
-            if are_meant(&found) && found.created().hlc.time() >= earliest {
-                self.end(found.key, found.data.version, EndReason::Logout).await?;
-            }
+        // The request knows no user.
+        let found = self.read_latest(key.any_user(), |it| it.last_access >= earliest).await?;
+        for successor in found.into_iter().filter(is_meant) {
+            let device = successor.device();
+            let Successor { key, data } = successor;
+            self.end_with_device(key, data.version, EndReason::Logout, Some(device)).await?;
         }
         Ok(())
     }
 
-    /// The sessions of `user` that were made from one of the `replaced` keys, the latest first.
-    /// Only those that `may_be` one are read.
-    pub(super) async fn find_successors(
+    /// The login of `user` that was made from one of the `replaced` keys, or has the `device` that
+    /// follows from them. Without a list, the user has one device more until it expires.
+    pub(super) async fn earlier_login(
         &self,
-        user: SessionKey,
+        user: &UserName,
         replaced: &[SessionKey],
-        may_be: impl Fn(&UserSession) -> bool,
-    ) -> Result<Vec<Successor>, Failure> {
-        let mut successors = Vec::new();
-        if replaced.is_empty() {
-            return Ok(successors);
-        }
-        let mut listed =
-            self.list(user).await.map_err(|failure| Failure::unavailable(failure.cause))?;
-        listed.retain(may_be);
-        for UserSession { key, .. } in listed.into_iter().take(SUCCESSOR_CANDIDATES_MAX) {
-            if let Ok(Loaded::Session { data, .. }) = self.load(key, None).await
-                && data.attributes.register(REFRESH_TOKEN).is_none()
-                && data.origins().any(|origin| replaced.contains(&origin))
-            {
-                successors.push(Successor { key, data: *data });
-            }
-        }
-        Ok(successors)
+        device: SessionKey,
+    ) -> Option<Successor> {
+        let found = self.read_latest(user.key(), |_| true).await.ok()?;
+        found.into_iter().find(|successor| {
+            successor.device() == device || replaced.iter().any(|key| successor.is_made_from(*key))
+        })
     }
 
-    /// Ends a successor that a sign-in replaces, and its refresh token. Best effort: the sign-in
-    /// holds anyway.
-    pub(super) async fn end_successor(&self, Successor { key, data }: Successor) {
-        let refresh_token = linked_refresh_token(&data);
-        let _ = self.end(key, data.version, EndReason::Rotated).await;
-        if let Some(key) = refresh_token {
-            let _ = self.end(key, VersionVector::new(), EndReason::Rotated).await;
+    /// True if no other session of `user` than `own` was made from `old`.
+    pub(super) async fn is_only_successor(
+        &self,
+        user: &UserName,
+        old: SessionKey,
+        own: SessionKey,
+    ) -> bool {
+        let Ok(found) = self.read_latest(user.key().any_user(), |it| it.key != own).await else {
+            return false;
+        };
+        !found.iter().any(|other| {
+            other.is_made_from(old) && other.data.attributes.register(REFRESH_TOKEN).is_none()
+        })
+    }
+
+    /// The latest sessions in the list of `user` that `may_be` a successor.
+    async fn read_latest(
+        &self,
+        user: SessionKey,
+        may_be: impl Fn(&UserSession) -> bool,
+    ) -> Result<Vec<Successor>, Failure> {
+        let mut found = Vec::new();
+        for _ in 0..SUCCESSOR_SEARCHES_MAX {
+            found.clear();
+            let mut listed =
+                self.list(user).await.map_err(|failure| Failure::unavailable(failure.cause))?;
+            listed.retain(&may_be);
+            let mut is_outdated = false;
+            for UserSession { key, .. } in listed.into_iter().take(SUCCESSOR_CANDIDATES_MAX) {
+                match self.load(key, None).await {
+                    Ok(Loaded::Session { data, .. }) => found.push(Successor { key, data: *data }),
+                    // The list may lack the session that has replaced it.
+                    Ok(Loaded::Ended(end)) => is_outdated |= end.reason == EndReason::Rotated,
+                    Ok(Loaded::NotFound) | Err(_) => {}
+                }
+            }
+            if !is_outdated {
+                break;
+            }
         }
+        Ok(found)
     }
 }

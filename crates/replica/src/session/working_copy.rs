@@ -74,8 +74,10 @@ pub(super) struct Options {
     pub(super) requested_at: Option<Time>,
     /// Lower limit for both timeouts of a new session, for adapters.
     pub(super) lifetime_ms_min: u64,
-    /// The value of [`BROWSER`](session::reserved::BROWSER) for a sign-in.
-    pub(super) browser: Option<[u8; 8]>,
+    /// True if a sign-in without a session may be one click of a double click, and a limit cares.
+    pub(super) may_be_double_click: bool,
+    /// True if the edits are meant for all sessions of the device.
+    pub(super) edits_device: bool,
 }
 
 /// What a request knows about the forms of its browser.
@@ -107,12 +109,20 @@ impl WorkingCopy {
                 defers_use: false,
                 requested_at: None,
                 lifetime_ms_min: 0,
-                browser: None,
+                may_be_double_click: false,
+                edits_device: false,
             },
             refresh_cookie: RefreshCookie::default(),
             #[cfg(feature = "axum")]
             forms: Forms::default(),
         }
+    }
+
+    /// A copy of the stored session `key`.
+    pub(super) fn of_session(key: SessionKey, data: Data, limits: SessionLimits) -> Self {
+        let mut working = Self::new(data, limits);
+        working.found.device = device_of(key, &working.data);
+        working
     }
 
     /// An empty copy, for a request without a session.
@@ -134,6 +144,11 @@ impl WorkingCopy {
     /// The user that is signed in, whatever the plan is.
     pub(super) fn stored_user(&self) -> Option<&UserName> {
         self.data.header.user.as_ref()
+    }
+
+    /// The device of the user that is signed in, whatever the plan is.
+    pub(super) fn device(&self) -> Option<SessionKey> {
+        self.stored_user().and(self.found.device)
     }
 
     /// The user that is signed in, or was until this request ended the session.
@@ -349,6 +364,7 @@ impl WorkingCopy {
         self.found.unavailable = None;
         self.found.seen.join(&data.version);
         self.found.context = data.version.clone();
+        self.found.device = self.found.key().and_then(|key| device_of(key, &data));
         self.data = data;
         self.before = None;
         let edits = std::mem::take(&mut self.plan.edits);
@@ -433,6 +449,10 @@ impl WorkingCopy {
             self.hide_attributes();
         }
     }
+}
+
+fn device_of(key: SessionKey, data: &Data) -> Option<SessionKey> {
+    data.header.user.is_some().then(|| data.attributes.device(key))
 }
 
 /// An empty session that exists on no node.

@@ -25,7 +25,6 @@ pub(super) struct Head<'r> {
     pub(super) referer: Option<&'r HeaderValue>,
     /// Browsers send it when they load a page.
     pub(super) upgrade_insecure: Option<&'r HeaderValue>,
-    pub(super) user_agent: Option<&'r HeaderValue>,
 }
 
 impl<'r> Head<'r> {
@@ -46,7 +45,6 @@ impl<'r> Head<'r> {
                 "sec-fetch-dest" => &mut head.fetch_destination,
                 "sec-fetch-site" => &mut head.fetch_site,
                 "upgrade-insecure-requests" => &mut head.upgrade_insecure,
-                "user-agent" => &mut head.user_agent,
                 "x-forwarded-host" => &mut head.forwarded_host,
                 "x-forwarded-proto" => &mut head.forwarded_protocol,
                 _ => continue,
@@ -73,6 +71,11 @@ impl<'r> Head<'r> {
             Some(((_, origin), host)) if origin.eq_ignore_ascii_case(host) => Initiator::SameOrigin,
             _ => Initiator::CrossSite,
         }
+    }
+
+    /// Over plain HTTP, a browser still names the origin of a post, and marks the load of a page.
+    pub(super) const fn is_from_browser(&self) -> bool {
+        self.fetch_site.is_some() || self.origin.is_some() || self.upgrade_insecure.is_some()
     }
 
     pub(super) fn has_other_origin(&self) -> bool {

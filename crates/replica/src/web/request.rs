@@ -58,8 +58,7 @@ struct Inner {
     cookies: Cookies,
     cookie_refusal: Option<CookieRefusal>,
     accept: Option<HeaderValue>,
-    /// Only that of a browser, and only if the devices of a user are limited.
-    user_agent: Option<HeaderValue>,
+    is_browser: bool,
     initiator: Initiator,
     is_method_safe: bool,
     /// True if the request needs the approval of a `SameOriginLayer` to get its session.
@@ -93,14 +92,12 @@ impl RequestSession {
         let on_error = settings.on_error.clone().map(|render| (render, failed_request()));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
         let uri = request.extensions().get().map_or_else(|| request.uri(), |OriginalUri(uri)| uri);
-        let limit = settings.replica.config().session().max_per_user;
-        let user_agent = limit.and(head.user_agent);
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
             cookie_refusal: CookieRefusal::of(&head, settings),
             accept: head.accept.cloned(),
-            user_agent: user_agent.filter(|it| it.as_bytes().starts_with(b"Mozilla/")).cloned(),
+            is_browser: head.is_from_browser(),
             initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
             may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
@@ -156,9 +153,6 @@ impl RequestSession {
     /// Returns the session of this request, which may be unavailable. The first call opens it.
     pub(super) async fn session(&self) -> Session {
         let opened = self.open().await;
-        if let Some(user_agent) = &self.0.user_agent {
-            opened.note_browser(user_agent.as_bytes());
-        }
         self.0.is_use.store(true, Ordering::Relaxed);
         opened.session().clone()
     }
@@ -178,6 +172,7 @@ impl RequestSession {
             dormant: None,
             carrier: if has_header { Carrier::Header } else { Carrier::Cookies },
             initiator: *initiator,
+            is_browser: self.0.is_browser,
             is_method_safe: *is_method_safe,
             keeps_user: settings.keeps_user,
             has_spare_cookies: settings.has_spare_cookies,

@@ -42,7 +42,8 @@ mod tests {
     async fn bound_tenants_cached_max() {
         let node = crate::Replica::local().await.unwrap();
         let cache = TenantCache::default();
-        let get = |name: &str| cache.get_or_build(name, || Ok(Settings::new(node.clone()))).unwrap();
+        let get =
+            |name: &str| cache.get_or_build(name, || Ok(Settings::new(node.clone()))).unwrap();
         for number in 0..=TENANTS_CACHED_MAX {
             let name = number.to_string();
             assert!(Arc::ptr_eq(&get(&name), &get(&name)));

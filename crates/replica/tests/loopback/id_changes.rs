@@ -19,8 +19,8 @@ use tokio::sync::Barrier;
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, ID, MONTH, THEME, app, in_time, page, reopen, request, set_cookies, signed_in,
-    until_user_has, visited,
+    BrowserExt as _, ID, MONTH, SAME_ORIGIN, THEME, app, in_time, page, reopen, request,
+    set_cookies, signed_in, until_user_has, visited,
 };
 
 const CHALLENGE: Register<Option<u32>> = Register::new("challenge");
@@ -321,20 +321,32 @@ async fn stays_one_device(cluster: &Cluster, numbers: [usize; 3], start: Call, c
     }
     let ends_others = calls.iter().any(|call| call.ends_others());
     let signed_in = signed_in_by(&answers, app, &user).await;
-    // A renewal that comes first fails the sign-in, and the sign-out before that holds.
+    // A renewal that comes first fails the sign-in, and the sign-out before that holds. It may
+    // end the renewal before that is answered.
     let is_only_sign_out = calls[0] == Call::SignOutAndIn
         && !calls[1].signs_in()
-        && answers[1].status() == 200
         && [0, 2].iter().any(|number| answers[*number].status() == 410);
     let may_be_signed_out = ends_others || calls.contains(&Call::SignOut) || is_only_sign_out;
-    assert!(signed_in.len() == 1 || (may_be_signed_out && signed_in.is_empty()), "{answers:?}");
-    for mut browser in signed_in {
+    // Whichever login's cookie the browser keeps is valid. A login replaces a renewal beside it.
+    let has_new_login =
+        |(call, answer): &(&Call, &Response<String>)| call.signs_in() && sets_id(answer);
+    let logins = calls.iter().zip(&answers).filter(has_new_login).count();
+    assert!(may_be_signed_out || signed_in.len() == logins.max(1), "{answers:?}");
+    assert!(signed_in.len() <= 1 || calls.iter().any(|call| call.signs_in()), "{answers:?}");
+    if let Some(browser) = signed_in.first() {
         assert!(calls[1] != Call::SignOut || calls[0].signs_in(), "a renewal undoes a logout");
-        browser.ok(app, "/logout").await;
+        browser.clone().ok(app, "/logout").await;
     }
+    assert!(signed_in_by(&answers, app, &user).await.is_empty(), "an id outlives the logout");
     let has_other_device = other_device.ok(app, "/whoami").await == user;
     assert!(has_other_device || ends_others, "the other device is signed out");
     until_user_has(node, &user, usize::from(has_other_device)).await;
+}
+
+fn sets_id(answer: &Response<String>) -> bool {
+    let mut browser = Browser::default();
+    browser.store_cookies(answer);
+    browser.cookies.contains_key(ID)
 }
 
 #[tokio::test]
@@ -447,7 +459,7 @@ async fn the_sign_out_of_a_loser_does_not_fail_the_winner() {
 
 // Tests rule login-rotates-id (D2).
 #[tokio::test]
-async fn a_login_on_a_node_without_a_copy_is_answered_before_a_later_one_ends_it() {
+async fn a_login_on_a_node_without_a_copy_stays_valid_beside_a_later_one() {
     let settings = "replication = { mode = 'primary-backup', backups = 1 }";
     let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
     for call in [Call::SignIn, Call::SignInAndStay] {
@@ -464,22 +476,19 @@ async fn a_login_on_a_node_without_a_copy_is_answered_before_a_later_one_ends_it
         let name = user.clone();
         let earlier = page(others[0], async move |session: Session| call.make(&session, &name));
         browser.ok(&earlier, "/").await;
-        let id = browser.cookies[ID].parse().unwrap();
-        assert!(owners.iter().all(|owner| owner.holds(&id)), "{user}: the id is dead");
-        assert!(!later.is_finished(), "{user}: the dead id would reach the browser last");
-        browser.store_cookies(&later.await.unwrap());
+        let later = later.await.unwrap();
+        assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
+        assert!(sets_id(&later), "{later:?}");
+        browser.store_cookies(&later);
         assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
         until_user_has(owners[0], &user, 1).await;
     }
 }
 
-const FIREFOX: &str = "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0";
-const SAFARI: &str = "Mozilla/5.0 (iPhone) Safari/604.1";
-
-/// Sends a login of ada with this `User-Agent`.
-async fn click(browser: &Browser, app: &Router, path: &str, agent: &str) -> Browser {
+/// Sends a login of ada from a real browser.
+async fn click(browser: &Browser, app: &Router, path: &str) -> Browser {
     let mut browser = browser.clone();
-    browser.send(app, request("GET", path, &[("user-agent", agent)])).await;
+    browser.send(app, request("GET", path, &[SAME_ORIGIN])).await;
     browser
 }
 
@@ -501,9 +510,11 @@ async fn a_double_click_without_a_live_session_displaces_no_other_device() {
             for (path, is_parallel) in
                 [("/login?user=ada", false), ("/login?user=ada", true), ("/remember", false)]
             {
-                let phone = click(&Browser::default(), one, path, SAFARI).await;
-                let first = click(&browser, two, path, FIREFOX);
-                let second = click(&browser, three, path, FIREFOX);
+                let mut phone = click(&Browser::default(), one, path).await;
+                phone.ok(one, "/incr").await;
+                cluster.settled().await;
+                let first = click(&browser, two, path);
+                let second = click(&browser, three, path);
                 let (first, second) = if is_parallel {
                     tokio::join!(first, second)
                 } else {
@@ -520,32 +531,41 @@ async fn a_double_click_without_a_live_session_displaces_no_other_device() {
 }
 
 #[tokio::test]
-async fn the_first_click_of_a_double_click_makes_room_for_a_later_device() {
-    let node = Replica::local_with("session.max_per_user = 3").await.unwrap();
-    let (app, new) = (app(&node), Browser::default());
-    let log_in = async |agent| click(&new, &app, "/login?user=ada", agent).await;
-    let (phone, first, second) =
-        (log_in(SAFARI).await, log_in(FIREFOX).await, log_in(FIREFOX).await);
-    assert_eq!(are_signed_in(&app, [&first, &second]).await, [true; 2], "there is room for both");
-    node.advance_clock(Duration::from_secs(60));
-    let tablet = log_in(SAFARI).await;
-    let found = are_signed_in(&app, [&phone, &first, &second, &tablet]).await;
-    assert_eq!(found, [true, false, true, true]);
+async fn a_session_with_a_write_or_from_a_program_is_no_first_click() {
+    let limit = "session = { max_per_user = 1, at_max = 'refuse' }";
+    for (first_is_program, writes, second_is_program) in
+        [(false, true, false), (true, false, false), (false, false, true)]
+    {
+        let node = Replica::local_with(limit).await.unwrap();
+        let app = app(&node);
+        let log_in = async |is_program: bool| {
+            let mut browser = Browser::default();
+            let headers: &[_] = if is_program { &[] } else { &[SAME_ORIGIN, FIREFOX] };
+            let answer = browser.send(&app, request("GET", "/login?user=ada", headers)).await;
+            (browser, answer.status())
+        };
+        let (mut first, _) = log_in(first_is_program).await;
+        if writes {
+            first.ok(&app, "/incr").await;
+        }
+        node.advance_clock(Duration::from_secs(1));
+        assert_eq!(log_in(second_is_program).await.1, StatusCode::CONFLICT);
+        assert_eq!(first.ok(&app, "/whoami").await, "ada");
+    }
 }
 
-/// Other browsers, programs, and logins that are further apart are devices of their own.
+const FIREFOX: (&str, &str) = ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0");
+
+/// Logins that are further apart are devices of their own.
 #[tokio::test]
 async fn bound_double_click_ms() {
-    for (agents, pause_ms) in [([FIREFOX, SAFARI], 0), (["curl/8"; 2], 0), ([FIREFOX; 2], 3_000)] {
-        let node = Replica::local_with("session.max_per_user = 2").await.unwrap();
-        let (app, new) = (app(&node), Browser::default());
-        let oldest = visited(&app, "/login?user=ada").await;
-        let first = click(&new, &app, "/login?user=ada", agents[0]).await;
-        node.advance_clock(Duration::from_millis(pause_ms));
-        let second = click(&new, &app, "/login?user=ada", agents[1]).await;
-        let found = are_signed_in(&app, [&oldest, &first, &second]).await;
-        assert_eq!(found, [false, true, true], "{agents:?}");
-    }
+    let node = Replica::local_with("session.max_per_user = 2").await.unwrap();
+    let (app, new) = (app(&node), Browser::default());
+    let oldest = visited(&app, "/login?user=ada").await;
+    let first = click(&new, &app, "/login?user=ada").await;
+    node.advance_clock(Duration::from_secs(3));
+    let second = click(&new, &app, "/login?user=ada").await;
+    assert_eq!(are_signed_in(&app, [&oldest, &first, &second]).await, [false, true, true]);
 }
 
 /// Guests are sent to the login page, by an inner layer if `is_nested`.

@@ -10,6 +10,7 @@ mod cluster;
 mod cookie_settings;
 mod cookies;
 mod cross_site;
+mod devices;
 mod endings;
 mod failed_requests;
 mod full;

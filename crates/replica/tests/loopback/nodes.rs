@@ -253,7 +253,8 @@ async fn a_status_shows_the_others_and_what_happened() {
     assert_eq!((peers, status.clock_fault), (vec!["n2", "n3"], false));
     assert!((1..=8).contains(&status.local_health), "{}", status.local_health);
     assert!(status.peers.iter().all(|peer| peer.rtt_us.is_some() && peer.error.is_none()));
-    assert_eq!((status.sessions, status.tombstones, status.waiting), (0, 1, [0; 3]));
+    // The session and its device each have a tombstone.
+    assert_eq!((status.sessions, status.tombstones, status.waiting), (0, 2, [0; 3]));
     assert_eq!((status.counters["created"], status.counters["ended"]), (1, 1));
     let (network, control) = (&status.network, status.network.lanes["control"]);
     assert!(control.frames_sent > 0 && control.frames_received > 0, "{network:?}");

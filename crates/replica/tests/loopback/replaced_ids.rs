@@ -20,7 +20,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_click_on_log_in_replaces_the_session_of_the_first() {
+async fn a_second_click_on_log_in_shares_the_device_of_the_first() {
     for login in ["/login?user=ada", "/remember"] {
         let cluster = Cluster::start().await;
         let mut other_device = visited(cluster.app(1), login).await;
@@ -39,7 +39,7 @@ async fn a_second_click_on_log_in_replaces_the_session_of_the_first() {
         browser.ok(cluster.app(2), login).await;
         assert_eq!(browser.ok(cluster.app(3), "/whoami").await, "ada");
         assert_eq!(browser.ok(cluster.app(3), "/items?k=cart").await, "book");
-        assert_eq!(first.ok(cluster.app(3), "/whoami").await, "nobody");
+        assert_eq!(first.ok(cluster.app(3), "/whoami").await, "ada");
         assert_eq!(other_device.ok(cluster.app(3), "/whoami").await, "ada");
         until_user_has(cluster.node(1), "ada", 2).await;
     }
@@ -62,8 +62,8 @@ async fn two_sign_ins_that_have_opened_the_same_session_both_succeed() {
         browser.store_cookies(&answer);
         users.push(browser.ok(&app, "/whoami").await);
     }
-    users.sort();
-    assert_eq!(users, ["ada", "nobody"], "the later one replaces the earlier one");
+    assert_eq!(users, ["ada", "ada"], "the browser may keep either cookie");
+    until_user_has(&node, "ada", 1).await;
 }
 
 #[tokio::test]
@@ -207,7 +207,9 @@ async fn a_client_with_a_header_that_lost_its_new_id_signs_in_at_once() {
         }
         held = value_of(ask("/login", &held).await);
         assert_eq!(ask("/read", &held).await.body(), "true 1", "{change}");
-        assert_eq!(ask("/read", &lost).await.body(), "false 0", "{change}");
+        // A second login shares the device of the first, and replaces that of a renewal.
+        let expected = if change == "/login" { "true 1" } else { "false 0" };
+        assert_eq!(ask("/read", &lost).await.body(), expected, "{change}");
     }
 }
 

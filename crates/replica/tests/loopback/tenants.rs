@@ -159,7 +159,8 @@ async fn companies() -> (Replica, Router) {
 
 /// A request behind nginx with its default buffers.
 async fn through_proxy(browser: &mut Browser, app: &Router, path: &str) {
-    let sent: usize = browser.cookies.iter().map(|(name, value)| name.len() + value.len() + 3).sum();
+    let sent: usize =
+        browser.cookies.iter().map(|(name, value)| name.len() + value.len() + 3).sum();
     assert!(sent < 8_000, "{path}: {sent} bytes of cookies");
     let answer = browser.get(app, path).await;
     assert_eq!(answer.status(), 200, "{path}");
@@ -207,7 +208,8 @@ async fn bound_other_tenants_min() {
     }
     let mut signed_in = 0;
     for number in 0..6 {
-        signed_in += usize::from(browser.get(&app, &format!("/{number}/user")).await.status() == 200);
+        signed_in +=
+            usize::from(browser.get(&app, &format!("/{number}/user")).await.status() == 200);
     }
     assert_eq!(signed_in, 4);
 }

@@ -158,7 +158,7 @@ impl Node {
             Effect::None => return,
             Effect::Created | Effect::Updated => {}
             Effect::Ended => {
-                self.counters.ended += 1;
+                self.counters.ended += u64::from(!key.is_device());
                 if let Some(tombstone) = self.store.tombstone(key) {
                     self.pending_reads.end(key, tombstone);
                     let quorum = Quorum::of(&self.cluster);
@@ -187,6 +187,7 @@ impl Node {
         if let DeltaBody::End(tombstone) = &delta.body
             && is_late
             && !key.is_user()
+            && !key.is_device()
         {
             let change = SessionChange::Ended(tombstone.reason);
             self.note_event(SessionEvent { key, change, details: None }, false, now);

@@ -20,7 +20,10 @@ use crate::persistence::Unrestored;
 use crate::read::PendingRead;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
-use crate::users::{creates_lease, meets_intent, only_sets_expiry, sign_out_tombstone};
+use crate::users::{
+    creates_lease, device_deadline, ended_device, meets_intent, only_sets_expiry,
+    sign_out_tombstone,
+};
 
 impl Node {
     pub(super) fn start_commit(
@@ -86,7 +89,7 @@ impl Node {
                     && !self.cluster.may_have_lost_ownership(commit.key.slot())
                     && !self.lacks_current_copy(&commit, now)
             }
-            None => commit.lifecycle.header().is_some(),
+            None => commit.lifecycle.header().is_some() || commit.key.is_device(),
         };
         if covered {
             return self.execute_locally(requester, &commit, now);
@@ -204,12 +207,13 @@ impl Node {
         self.counters.created += 1;
         let last = if session.version.covers(stamp) { stamp } else { session.header.created };
         let delta = session.extract(commit.key, &VersionVector::new());
-        if let Some(oldest) = oldest {
+        if let Some((oldest, _)) = oldest {
             self.pending_commits.hold(commit.key, oldest);
         }
         self.write(requester, commit, delta, &VersionVector::new(), Target::Write(last), now);
-        if let Some(oldest) = oldest.filter(|_| self.store.session(commit.key).is_some()) {
-            self.end_session(oldest, EndReason::MaxSessions, now);
+        if let Some((oldest, reason)) = oldest.filter(|_| self.store.session(commit.key).is_some())
+        {
+            self.end_session(oldest, reason, now);
         }
         self.release_sign_ins(now);
     }
@@ -276,6 +280,10 @@ impl Node {
             Some(StateRef::Ended(held)) => {
                 (VersionVector::new(), held.join(Tombstone { reason, ..held }))
             }
+            None if key.is_device() => {
+                let deadline = device_deadline(&self.store, key, now);
+                (VersionVector::new(), Tombstone { deadline, reason })
+            }
             None if !ends_without_copy(commit) => {
                 return self.answer(requester, CommitOutcome::Gone);
             }
@@ -333,6 +341,13 @@ impl Node {
             return self.refuse(requester, UnavailableReason::SkewedTimestamps);
         }
         if matches!(target, Target::End(_)) {
+            // Rule device-ends (D20).
+            if let Some(device) = ended_device(commit)
+                && let Some(tombstone) = self.store.tombstone(key)
+            {
+                let end = Delta { key: device, body: DeltaBody::End(tombstone) };
+                self.apply_local_write(end, &VersionVector::new(), now);
+            }
             self.ends.claim(earlier_ends, commit);
         }
         let version = self.store.version(key);

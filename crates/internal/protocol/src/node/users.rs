@@ -136,7 +136,7 @@ impl Node {
         let linked_ends = ends_linked_to(
             &self.store,
             delta.key,
-            tombstone.reason,
+            tombstone,
             Some((header, &change.attributes)),
             self.cluster.clock_state.to_cluster(now),
         );

@@ -4,6 +4,7 @@ mod digest;
 mod entry;
 mod journal;
 mod least_recent;
+mod links;
 mod slots;
 mod sorted_list;
 mod state_ref;
@@ -23,6 +24,7 @@ use entry::{Due, Entry, memory_of};
 pub(crate) use journal::Journal;
 use least_recent::Candidates;
 pub(crate) use least_recent::{BudgetSpent, EvictionClass, LastUse, is_exempt};
+use links::Links;
 use sorted_list::SortedList;
 pub use state_ref::StateRef;
 use tombstones::{TOMBSTONE_BYTES, Tombstones};
@@ -123,6 +125,7 @@ pub struct Store {
     is_filled: Vec<bool>,
     root: Digest,
     due: SortedList<Due>,
+    links: Links,
     tombstones_due: Time,
     bytes: usize,
     signed_in: usize,
@@ -143,6 +146,7 @@ impl Store {
             is_filled: vec![false; usize::from(slot_count)],
             root: Digest::default(),
             due: SortedList::default(),
+            links: Links::default(),
             tombstones_due: Time(u64::MAX),
             bytes: 0,
             signed_in: 0,
@@ -185,6 +189,14 @@ impl Store {
         self.slots[self.index(key.slot())?].tombstones.get(key)
     }
 
+    /// The live sessions that name this device or refresh token.
+    pub(crate) fn linked_to(
+        &self,
+        target: SessionKey,
+    ) -> impl Iterator<Item = (SessionKey, &Session)> {
+        self.links.to(target).filter_map(|key| Some((key, self.session(key)?)))
+    }
+
     /// The edition under which this process writes to the session `key`, which began at `created`.
     // Rule writer-edition (E4).
     #[must_use]
@@ -208,7 +220,7 @@ impl Store {
     }
 
     /// Merges a delta, whatever its origin, or tells why not. Everything derived is updated too:
-    /// digests, `due` and the counts.
+    /// digests, `due`, `links` and the counts.
     // Rules merge-needs-base (R3), fragments-create-nothing (U), dead-on-arrival (T2),
     // refuse-future (H4).
     pub fn apply(&mut self, delta: Delta, now: Time) -> ApplyOutcome {
@@ -337,7 +349,13 @@ impl Store {
         let old = hash(&entry.session);
         let bytes = memory_of(&entry.session);
         let class = slot.candidates.as_ref().map(|it| it.class_of(&entry.session));
-        entry.session.merge_unchecked(change);
+        if Links::depend_on(&change.attributes) {
+            self.bytes -= self.links.remove(key, &entry.session);
+            entry.session.merge_unchecked(change);
+            self.bytes += self.links.insert(key, &entry.session);
+        } else {
+            entry.session.merge_unchecked(change);
+        }
         debug_assert!(entry.session.last_access >= change.last_access, "a merge is a join");
         let change = old.toggle(hash(&entry.session));
         slot.digest = slot.digest.toggle(change);
@@ -359,7 +377,7 @@ impl Store {
         let hash = self.hash(key, StateRef::Alive(&session));
         let due = session.purge_after();
         self.due.insert((due, key));
-        self.bytes += memory_of(&session);
+        self.bytes += memory_of(&session) + self.links.insert(key, &session);
         self.signed_in += usize::from(session.header.user.is_some());
         let slot = &mut self.slots[index];
         let edition = slot.edition_for(session.header.created.hlc);
@@ -402,7 +420,7 @@ impl Store {
         if let Some(Entry { session, due, .. }) = slot.sessions.remove(key) {
             let edition = slot.editions.remove(&key).unwrap_or_default();
             self.due.remove((due, key));
-            self.bytes -= memory_of(&session);
+            self.bytes -= memory_of(&session) + self.links.remove(key, &session);
             self.signed_in -= usize::from(session.header.user.is_some());
             let hash = self.hash(key, StateRef::Alive(&session));
             self.toggle(index, key, hash);

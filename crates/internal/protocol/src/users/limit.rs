@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use session::reserved::BROWSER;
-use session::{Session, SessionHeader, SessionKey, Time, Timestamp};
+use session::reserved::{BROWSER, RENEWED};
+use session::{AttributeName, EndReason, Session, SessionHeader, SessionKey, Time, Timestamp};
 
+use super::device::{device_of, members_of};
 use super::keys::creates_sole_session;
 use super::list::live_sessions_of;
-use super::refresh_token::{device_of, started_by};
+use super::refresh_token::login_of;
 use crate::cluster::Cluster;
 use crate::event::CommitOutcome;
-use crate::limits::{DOUBLE_CLICK_MS, USER_LIMIT_GRACE_MS};
+use crate::limits::{DEVICE_LOGINS_MAX, DOUBLE_CLICK_MS, USER_LIMIT_GRACE_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::UserLimit;
 use crate::profile::AppliedLimit;
@@ -48,7 +49,7 @@ impl UserLimits {
         }
     }
 
-    /// The session that must end so that this new one can begin, or an error if it may not. There
+    /// The session that must end so that this new one can begin, and why; an error if it may not. There
     /// may be more surplus for a moment, while other sessions are being replaced. `now` is
     /// cluster time.
     // Rule session-limit (D9).
@@ -58,43 +59,44 @@ impl UserLimits {
         commit: &Commit,
         session: &Session,
         now: Time,
-    ) -> Result<Option<SessionKey>, CommitOutcome> {
+    ) -> Result<Option<(SessionKey, EndReason)>, CommitOutcome> {
         // Rule sole-session (D14).
         let has_another = |user| !live_sessions_of(store, user, now).is_empty();
         if creates_sole_session(commit) && session.user_key().is_some_and(has_another) {
             return Err(CommitOutcome::TooManySessions);
         }
-        let Some(limit) = self.limit else { return Ok(None) };
         let Some(user) = session.user_key() else { return Ok(None) };
-        let own = started_by(&session.attributes).unwrap_or(commit.key);
-        let replaced = match commit.lifecycle {
-            Lifecycle::Replace(_, replaced) => device_of(store, replaced),
-            Lifecycle::Keep
-            | Lifecycle::Create(_)
-            | Lifecycle::End(_)
-            | Lifecycle::EndAll(_)
-            | Lifecycle::List => own,
-        };
-        let mut same_browser = vec![own, replaced];
-        // The replaced session may have ended already, and no longer names its refresh token.
-        same_browser.extend(session.origins());
-        for (key, other) in store.sessions_of(user) {
-            // Parallel requests have made both from one session. Only one of them will stay.
-            if other.origins().any(|origin| session.origins().any(|own| own == origin)) {
-                same_browser.push(device_of(store, key));
+        if let Some(device) = session.attributes.recorded_device(commit.key) {
+            let members = members_of(store, device);
+            if members.values().any(|it| !it.is_idle(now) && !it.is_past_deadline(now)) {
+                let surplus = surplus_login(&members, commit.key, session);
+                return Ok(surplus.map(|key| (key, EndReason::Rotated)));
             }
         }
+        let Some(limit) = self.limit else { return Ok(None) };
         let mut others = devices_of(store, user, now);
-        others.retain(|(_, key)| !same_browser.contains(&device_of(store, *key)));
-        let Some((_, oldest)) = others.first().filter(|_| others.len() >= limit.sessions_max)
+        others.remove(&device_of(store, commit.key, &session.attributes));
+        // A refresh token follows the session that names it.
+        for (key, started) in store.linked_to(commit.key) {
+            others.remove(&started.attributes.device(key));
+        }
+        if let Lifecycle::Replace(_, replaced) = commit.lifecycle {
+            others.remove(&match store.session(replaced) {
+                Some(held) => device_of(store, replaced, &held.attributes),
+                None => replaced.own_device(),
+            });
+        }
+        let Some((_, oldest)) =
+            others.values().min().filter(|_| others.len() >= limit.sessions_max)
         else {
             return Ok(None);
         };
-        match first_click(store, user, session, now) {
-            Some(key) => Ok(Some(key)),
-            None if limit.refuses => Err(CommitOutcome::TooManySessions),
-            None => Ok(Some(*oldest)),
-        }
+        let displaced = match first_click(store, &others, session, now) {
+            Some(key) => key,
+            None if limit.refuses => return Err(CommitOutcome::TooManySessions),
+            None => *oldest,
+        };
+        Ok(Some((displaced, EndReason::MaxSessions)))
     }
 
     /// True if a session with this header may be refused, or may displace another.
@@ -139,7 +141,8 @@ impl UserLimits {
             return Vec::new();
         }
         let time = cluster.clock_state.to_cluster(now);
-        let devices = devices_of(store, user, time);
+        let mut devices = Vec::from_iter(devices_of(store, user, time).into_values());
+        devices.sort_unstable();
         if devices.len() <= limit.sessions_max {
             self.over_limit.remove(&user);
             return Vec::new();
@@ -153,32 +156,51 @@ impl UserLimits {
     }
 }
 
-/// An unused session whose sign-in the same kind of browser has repeated at once, perhaps with the
-/// session `new`. Without a cookie that is only a guess, so it counts only if the limit is reached.
-fn first_click(store: &Store, user: SessionKey, new: &Session, now: Time) -> Option<SessionKey> {
-    let mut second = new;
-    for (created, key) in live_sessions_of(store, user, now).into_iter().rev() {
-        let first = store.session(key)?;
-        let Some(browser) = first.attributes.register(BROWSER) else { continue };
-        let latest = second.header.created.hlc.time().max(first.last_access);
-        if second.attributes.register(BROWSER) == Some(browser)
-            && latest.since(created.hlc.time()) < DOUBLE_CLICK_MS
-        {
-            return Some(key);
+/// If the new session is one sign-in too many for a device with these `members`, the oldest sign-in:
+/// its refresh token, or else its session.
+// Rule device-ends (D20).
+fn surplus_login(
+    members: &BTreeMap<SessionKey, &Session>,
+    key: SessionKey,
+    new: &Session,
+) -> Option<SessionKey> {
+    let mut logins = BTreeMap::new();
+    for (key, session) in members {
+        let login = login_of(*key, &session.attributes);
+        if login == *key || !members.contains_key(&login) {
+            logins.insert(login, (session.header.created, *key));
         }
-        second = first;
     }
-    None
+    let is_sign_in = new.attributes.register(RENEWED).is_none()
+        && !logins.contains_key(&login_of(key, &new.attributes));
+    let (_, oldest) = logins.values().min()?;
+    (is_sign_in && logins.len() >= DEVICE_LOGINS_MAX).then_some(*oldest)
 }
 
-/// The devices of a user: the latest session of each, the oldest first. A refresh token and the
-/// sessions that it started are one device.
-fn devices_of(store: &Store, user: SessionKey, now: Time) -> Vec<(Timestamp, SessionKey)> {
-    let mut latest = BTreeMap::new();
+/// The session of a sign-in that `new` may repeat: both come from a browser without a session, and
+/// nothing has written to the first. That is only a guess, so it counts only at the limit.
+fn first_click(store: &Store, devices: &Devices, new: &Session, now: Time) -> Option<SessionKey> {
+    new.attributes.register(BROWSER)?;
+    let is_first_click = |session: &Session| {
+        let mark = session.attributes.get(&AttributeName::from_static(BROWSER));
+        let first_write = mark.and_then(|mark| mark.since);
+        first_write.is_some_and(|first| session.version.newest() <= first.hlc)
+            && now.since(session.header.created.hlc.time()) < DOUBLE_CLICK_MS
+    };
+    let members = devices.keys().flat_map(|device| members_of(store, *device));
+    let clicks = members.filter(|(_, session)| is_first_click(session));
+    clicks.max_by_key(|(_, session)| session.header.created).map(|(key, _)| key)
+}
+
+/// The latest session of each device, and when it began.
+type Devices = BTreeMap<SessionKey, (Timestamp, SessionKey)>;
+
+fn devices_of(store: &Store, user: SessionKey, now: Time) -> Devices {
+    let mut latest = Devices::new();
     for (created, key) in live_sessions_of(store, user, now) {
-        latest.insert(device_of(store, key), (created, key));
+        if let Some(session) = store.session(key) {
+            latest.insert(device_of(store, key, &session.attributes), (created, key));
+        }
     }
-    let mut devices: Vec<_> = latest.into_values().collect();
-    devices.sort_unstable();
-    devices
+    latest
 }

@@ -1,25 +1,30 @@
 //! Lists the sessions of a user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use session::reserved::LABEL;
 use session::{EncodedValue, HybridTime, SessionKey, Time, Timestamp};
 
-use super::refresh_token::started_by;
+use super::device::device_of;
+use super::refresh_token::is_refresh_token;
 use super::sign_out::sessions_under;
 use crate::event::UserSession;
 use crate::limits::{LABEL_BYTES_MAX, USER_SESSIONS_LISTED_MAX};
 use crate::store::Store;
 
 /// The sessions of the user at this cluster time, the latest first. A refresh token represents
-/// a session that it can start, unless it has started one that is listed.
+/// a session that it can start, unless it has started one that is listed. Each device is listed once,
+/// except under the key that stands for any user.
 // Rule keys-by-user (D3).
 pub(crate) fn list_sessions(store: &Store, user: SessionKey, now: Time) -> Vec<UserSession> {
     let mut sessions = live_sessions_of(store, user, now);
     let started =
-        sessions.iter().filter_map(|(_, key)| started_by(&store.session(*key)?.attributes));
+        sessions.iter().filter_map(|(_, key)| store.session(*key)?.attributes.started_by(*key));
     let started: BTreeSet<SessionKey> = started.collect();
     sessions.retain(|(_, key)| !started.contains(key));
+    if user != user.any_user() && sessions.len() > 1 {
+        keep_one_of_each_device(store, &mut sessions);
+    }
     let listed = sessions.into_iter().rev().take(USER_SESSIONS_LISTED_MAX);
     let listed = listed.filter_map(|(created, key)| {
         let session = store.session(key)?;
@@ -30,6 +35,19 @@ pub(crate) fn list_sessions(store: &Store, user: SessionKey, now: Time) -> Vec<U
         Some(UserSession { key, created, last_access: session.last_access, label })
     });
     listed.collect()
+}
+
+/// Keeps the session that was used last: the browser probably holds that one.
+fn keep_one_of_each_device(store: &Store, sessions: &mut Vec<(Timestamp, SessionKey)>) {
+    let mut best = BTreeMap::new();
+    for &(created, key) in &*sessions {
+        let Some(session) = store.session(key) else { continue };
+        let rank = (!is_refresh_token(&session.attributes), session.used_at(), created, key);
+        let held = best.entry(device_of(store, key, &session.attributes)).or_insert(rank);
+        *held = rank.max(*held);
+    }
+    *sessions = best.into_values().map(|(_, _, created, key)| (created, key)).collect();
+    sessions.sort_unstable();
 }
 
 /// The number of sessions under the key of a population that are neither idle nor over at this

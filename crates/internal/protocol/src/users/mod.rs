@@ -1,12 +1,14 @@
 //! Listing, limiting and ending the sessions of one user. Their keys share a prefix, so
 //! one slot has all of them, and every owner of that slot can answer.
 
+mod device;
 mod keys;
 mod limit;
 mod list;
 mod refresh_token;
 mod sign_out;
 
+pub(crate) use device::{device_deadline, ended_device};
 pub use keys::is_past_provisional_expiry;
 pub(crate) use keys::{
     creates_lease, creates_sole_session, expires_at, meets_intent, only_sets_expiry,

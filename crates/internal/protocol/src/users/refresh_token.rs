@@ -9,17 +9,12 @@ use session::{
     SessionKey, Time, Tombstone,
 };
 
+use super::device::{ends_device, ends_of_device};
 use crate::store::{StateRef, Store};
-
-/// The key of the refresh token that started the session with these attributes.
-pub(super) fn started_by(attributes: &AttributeMap) -> Option<SessionKey> {
-    let key = attributes.register(STARTED_BY)?;
-    key.try_into().ok().map(SessionKey).filter(|key| !key.is_user())
-}
 
 /// True if these are the attributes of a refresh token. It never starts another one.
 pub(crate) fn is_refresh_token(attributes: &AttributeMap) -> bool {
-    attributes.register(REFRESH_TOKEN).is_some() && started_by(attributes).is_none()
+    attributes.register(REFRESH_TOKEN).is_some() && attributes.register(STARTED_BY).is_none()
 }
 
 /// True if a person or the limit ended the session, so that its refresh token must not start
@@ -49,14 +44,12 @@ pub(crate) fn is_repeatable(edit: &Edit) -> bool {
 }
 
 /// The key of the refresh token that started the session, or its own.
-pub(super) fn device_of(store: &Store, key: SessionKey) -> SessionKey {
-    let session = store.session(key);
-    let refresh_token = session.and_then(|session| started_by(&session.attributes));
-    refresh_token.filter(|refresh_token| refresh_token.prefix() == key.prefix()).unwrap_or(key)
+pub(super) fn login_of(key: SessionKey, attributes: &AttributeMap) -> SessionKey {
+    attributes.started_by(key).unwrap_or(key)
 }
 
-/// What ends together with this delta: the refresh token that started the session, and all
-/// others that it started. The delta is the end of a session, or a live copy of one that
+/// What ends together with this delta: the session's refresh token and device, with their other
+/// sessions. The delta is the end of a session or device, or a live copy of a session that
 /// has ended: the node that ended it without a copy could not know which.
 // Rules end-without-copy (D7), refresh-token-ends (D10).
 pub(crate) fn linked_ends(store: &Store, delta: &Delta, now: Time) -> Vec<Delta> {
@@ -67,20 +60,14 @@ pub(crate) fn linked_ends(store: &Store, delta: &Delta, now: Time) -> Vec<Delta>
         DeltaBody::End(tombstone) => {
             let session = store.session(delta.key);
             let session = session.map(|session| (&session.header, &session.attributes));
-            ends_linked_to(store, delta.key, tombstone.reason, session, now)
+            ends_linked_to(store, delta.key, *tombstone, session, now)
         }
         DeltaBody::Fragment(change) => {
             let Some(header) = &change.header else { return Vec::new() };
             let Some(tombstone) = store.tombstone(delta.key) else {
                 return Vec::new();
             };
-            ends_linked_to(
-                store,
-                delta.key,
-                tombstone.reason,
-                Some((header, &change.attributes)),
-                now,
-            )
+            ends_linked_to(store, delta.key, tombstone, Some((header, &change.attributes)), now)
         }
     }
 }
@@ -90,12 +77,32 @@ pub(crate) fn linked_ends(store: &Store, delta: &Delta, now: Time) -> Vec<Delta>
 pub(crate) fn ends_linked_to(
     store: &Store,
     key: SessionKey,
+    tombstone: Tombstone,
+    session: Option<(&SessionHeader, &AttributeMap)>,
+    now: Time,
+) -> Vec<Delta> {
+    let reason = tombstone.reason;
+    let mut ends = ends_by_refresh_token(store, key, reason, session, now);
+    if key.is_device() {
+        ends.extend(ends_of_device(store, key, reason, now));
+    } else if ends_device(reason)
+        && let Some(device) = session.and_then(|(_, attributes)| attributes.recorded_device(key))
+    {
+        ends.push(Delta { key: device, body: DeltaBody::End(tombstone) });
+        ends.extend(ends_of_device(store, device, reason, now));
+    }
+    ends.retain(|end| end.key != key);
+    ends
+}
+
+fn ends_by_refresh_token(
+    store: &Store,
+    key: SessionKey,
     reason: EndReason,
     session: Option<(&SessionHeader, &AttributeMap)>,
     now: Time,
 ) -> Vec<Delta> {
-    let by = session.and_then(|(_, attributes)| started_by(attributes));
-    let by = by.filter(|refresh_token| refresh_token.prefix() == key.prefix());
+    let by = session.and_then(|(_, attributes)| attributes.started_by(key));
     let refresh_token = match (session, by) {
         (Some(_), Some(refresh_token)) if ends_refresh_token(reason) => refresh_token,
         (Some((_, attributes)), None) if is_refresh_token(attributes) => key,
@@ -108,11 +115,8 @@ pub(crate) fn ends_linked_to(
         Delta { key, body }
     };
     let deadline = |it: &SessionHeader| it.tombstone_deadline(now);
-    let same_prefix = store.sessions_in(key.prefix_range());
-    let started =
-        same_prefix.filter(|(_, other)| started_by(&other.attributes) == Some(refresh_token));
-    let started = started.map(|(key, other)| end(key, deadline(&other.header)));
-    let mut ends: Vec<Delta> = started.filter(|delta| delta.key != key).collect();
+    let started = store.linked_to(refresh_token);
+    let mut ends = Vec::from_iter(started.map(|(key, other)| end(key, deadline(&other.header))));
     if let Some((header, _)) = session.filter(|_| refresh_token != key) {
         match store.get(refresh_token) {
             Some(StateRef::Alive(held)) => {

@@ -7,7 +7,7 @@ use session::{
     SessionKey, Time, Tombstone,
 };
 
-use super::refresh_token::{device_of, latest_refresh_token_deadline, started_by};
+use super::refresh_token::{latest_refresh_token_deadline, login_of};
 use crate::store::Store;
 
 /// The live sessions for which the key of a user stands, or the key of a [`Population`].
@@ -29,13 +29,15 @@ pub(crate) fn ends_of_user(store: &Store, user: SessionKey, all: Tombstone) -> V
     // Rule refresh-token-ends (D10).
     let sessions = sessions_under(store, user);
     let ended = sessions.iter().copied().filter(|(_, session)| is_over(session));
-    let devices: BTreeMap<SessionKey, &SessionHeader> =
-        ended.map(|(key, session)| (device_of(store, key), &session.header)).collect();
-    let held =
-        sessions.iter().copied().filter(|(key, _)| devices.contains_key(&device_of(store, *key)));
+    let logins: BTreeMap<SessionKey, &SessionHeader> =
+        ended.map(|(key, session)| (login_of(key, &session.attributes), &session.header)).collect();
+    let held = sessions
+        .iter()
+        .copied()
+        .filter(|(key, it)| logins.contains_key(&login_of(*key, &it.attributes)));
     let held =
         held.map(|(key, it)| (key, it.header.tombstone_deadline(all.signed_out_at()), is_over(it)));
-    let missing = devices.iter().filter(|(refresh_token, _)| store.get(**refresh_token).is_none());
+    let missing = logins.iter().filter(|(refresh_token, _)| store.get(**refresh_token).is_none());
     let missing = missing.map(|(refresh_token, header)| {
         (*refresh_token, latest_refresh_token_deadline(header), false)
     });
@@ -47,7 +49,7 @@ pub(crate) fn ends_of_user(store: &Store, user: SessionKey, all: Tombstone) -> V
 }
 
 /// The tombstone for a new session if its user or everybody was signed out after it began, or if its
-/// refresh token has ended.
+/// refresh token or its device has ended.
 // Rules sign-out-everywhere (D8), refresh-token-ends (D10), sign-out-everybody (D16).
 pub(crate) fn sign_out_tombstone(
     store: &Store,
@@ -58,24 +60,26 @@ pub(crate) fn sign_out_tombstone(
     if store.tombstones() == 0 {
         return None;
     }
-    let cause = end_of_user(store, header, attributes).or_else(|| {
+    let cause = end_of_user(store, key, header, attributes).or_else(|| {
         let everybody = Population::of(header, attributes)?.key_in(key.slot());
         store.tombstone(everybody).filter(|all| all.ends_session_of(header.created))
     })?;
     Some(Tombstone { deadline: header.tombstone_deadline(cause.signed_out_at()), ..cause })
 }
 
-/// The tombstone of the user or of the refresh token, if it ends this session.
+/// The tombstone of the user, the refresh token or the device, if it ends this session.
 fn end_of_user(
     store: &Store,
+    key: SessionKey,
     header: &SessionHeader,
     attributes: &AttributeMap,
 ) -> Option<Tombstone> {
     let user = header.user.as_ref()?.key();
     let all = store.tombstone(user).filter(|all| all.ends_session_of(header.created));
-    let refresh_token =
-        started_by(attributes).filter(|refresh_token| refresh_token.prefix() == user.prefix());
-    all.or_else(|| store.tombstone(refresh_token?))
+    let of_token = attributes.started_by(key).and_then(|token| store.tombstone(token));
+    // Rule device-ends (D20).
+    let of_device = store.tombstone(attributes.device(key));
+    all.or(of_token).or(of_device)
 }
 
 /// True if the tombstone of a user comes from a clock that is too far ahead. It would keep the

@@ -11,6 +11,7 @@ mod commits;
 mod counted_ends;
 mod crashes;
 mod deltas;
+mod devices;
 mod direct_acks;
 mod endings;
 mod everybody;

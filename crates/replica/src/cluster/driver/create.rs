@@ -15,7 +15,7 @@ pub(crate) struct Creation {
     /// An earlier end than `absolute_ms` gives, if the session replaces another.
     pub(crate) deadline: Option<Time>,
     pub(crate) idle_ms: u64,
-    /// Another session of the same user that ends next.
+    /// A device of the same user that ends next.
     pub(crate) replaces: Option<SessionKey>,
 }
 
@@ -38,6 +38,12 @@ impl Driver {
             // The user was signed out everywhere a moment ago, by a node whose clock is ahead of
             // this one. The next session begins later. Rule sign-out-everywhere (D8).
             if outcome != CommitOutcome::Gone || is_last {
+                return (header, outcome);
+            }
+            // No later attempt succeeds. Rule device-ends (D20).
+            if let Some(device) = edits.iter().find_map(|edit| edit.named_device(key))
+                && Box::pin(self.tombstone(device)).await.is_some()
+            {
                 return (header, outcome);
             }
             tokio::time::sleep(SIGN_IN_RETRY_INTERVAL).await;

@@ -24,6 +24,8 @@ pub(crate) struct Client {
     pub(crate) dormant: Option<Box<SentCookies>>,
     pub(crate) carrier: Carrier,
     pub(crate) initiator: Initiator,
+    /// False for a program.
+    pub(crate) is_browser: bool,
     pub(crate) is_method_safe: bool,
     /// True if attributes that a link of another site sets do not displace a user.
     pub(crate) keeps_user: bool,

@@ -15,14 +15,12 @@ use std::sync::Arc;
 use protocol::TouchedCopy;
 use protocol::UnavailableReason;
 use session::VersionVector;
-use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
 use crate::limits::REPEAT_MS;
 use crate::session::Session;
 use crate::session::failure::Failure;
-use crate::session::login::SUPERSEDED;
 use crate::session::plan::Scope;
 use crate::session::refresh_token::ExchangeStep;
 use crate::session::repository::Repository;
@@ -76,8 +74,13 @@ impl ClientSession {
         if !client.cookies.refresh_tokens.is_empty() {
             Box::pin(client.cookies.use_refresh_tokens(&session)).await;
         }
-        spare.accept_forms(&mut session.working());
-        session.working().options.requested_at = Some(repository.now());
+        {
+            let mut working = session.working();
+            spare.accept_forms(&mut working);
+            working.options.requested_at = Some(repository.now());
+            working.options.may_be_double_click =
+                client.is_browser && repository.config.session().max_per_user.is_some();
+        }
         Self { session, client }
     }
 
@@ -110,14 +113,6 @@ impl ClientSession {
         let failure = self.commit_with_endings(scope).await.err();
         let mut reply = self.reply(failure.map(|failure| session.note_cause(failure)));
         match scope {
-            // The response of the later sign-in brings the cookies. Only a browser shares them.
-            Scope::All
-                if signs_in
-                    && reply.error == Some(SUPERSEDED)
-                    && client.carrier == Carrier::Cookies =>
-            {
-                reply.error = None;
-            }
             Scope::All => reply.has_signed_in = signs_in && reply.error.is_none(),
             Scope::Endings => reply.report = None,
         }
@@ -152,14 +147,6 @@ impl ClientSession {
         self.client.carrier == Carrier::Cookies
             && working.is_just_replaced()
             && working.replaced_keys().into_iter().any(is_fresh)
-    }
-
-    /// Lets a sign-in without a session find the first click of its double click.
-    pub(crate) fn note_browser(&self, user_agent: &[u8]) {
-        let mut working = self.session.working();
-        if !working.found.exists() {
-            working.options.browser = Sha256::digest(user_agent).first_chunk().copied();
-        }
     }
 
     /// The request counts as a use of the session.
@@ -222,6 +209,7 @@ impl ClientSession {
             if let Some(user) = others_of {
                 // The other devices are signed out even without a new id for this one. The client
                 // gets the first error either way.
+                let _ = Box::pin(session.end_device_if_replaced()).await;
                 let _ = Box::pin(session.end_others(&user)).await;
             }
             if signs_in && session.working().plan.step.signs_out() {

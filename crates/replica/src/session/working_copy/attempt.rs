@@ -49,6 +49,8 @@ pub(crate) enum Action {
     End {
         key: SessionKey,
         context: VersionVector,
+        /// The device that ends too.
+        device: Option<SessionKey>,
     },
     /// It has ended. Only the other sessions of its user are left.
     Nothing,
@@ -91,7 +93,11 @@ impl WorkingCopy {
             (SessionAction::Keep, Some(key)) => {
                 Action::Write { key, context: context(), edits: self.plan.edits.clone() }
             }
-            (SessionAction::SignOut, Some(key)) => Action::End { key, context: context() },
+            (SessionAction::SignOut, Some(key)) => {
+                // A change of the stamp may have continued the device meanwhile.
+                let device = self.device().filter(|_| !self.plan.is_outdated);
+                Action::End { key, context: context(), device }
+            }
             // After the response, the client could not learn its new id.
             _ if self.done.is_answered => return Err(CommitError::TooLate.into()),
             (SessionAction::SignOut, None) => Action::Nothing,

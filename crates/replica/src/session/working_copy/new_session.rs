@@ -1,7 +1,7 @@
 //! All that a login needs from the working copy, read at one moment.
 
 use protocol::Ack;
-use session::reserved::{BROWSER, EXAMPLE, MADE_FROM, RENEWED};
+use session::reserved::{BROWSER, DEVICE, EARLIER_IDS, EXAMPLE, MADE_FROM, RENEWED};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
     Time, UserName, VersionToken, VersionVector,
@@ -9,6 +9,7 @@ use session::{
 
 use super::WorkingCopy;
 use crate::error::CommitError;
+use crate::session::earlier_ids::{self, EarlierId};
 use crate::session::form_key;
 use crate::session::plan::SessionAction;
 use crate::session::time::Lifetime;
@@ -19,6 +20,13 @@ const RENEWED_BYTES: usize = 64;
 /// Maximum size of the attribute that names what a session was made from.
 const MADE_FROM_BYTES: usize = 80;
 
+/// Maximum size of the attribute that names the device, and of that with the earlier ids if it were
+/// empty.
+const DEVICE_BYTES: usize = 64;
+
+/// The registers that describe one session, and do not pass to the next.
+const MARKS: [&str; 6] = [RENEWED, MADE_FROM, DEVICE, EARLIER_IDS, BROWSER, EXAMPLE];
+
 /// A session that is to be created.
 pub(crate) struct NewSession {
     /// The step that creates it; never a sign-out.
@@ -28,6 +36,12 @@ pub(crate) struct NewSession {
     pub(crate) content: Vec<Edit>,
     /// The registers that say what the session continues.
     pub(crate) marks: Vec<Edit>,
+    /// `None` if it is its own device, or that of its refresh token.
+    pub(crate) device: Option<SessionKey>,
+    /// A session that is too full to name its device is its own.
+    pub(crate) has_room_for_device: bool,
+    /// What the renewals before this one have replaced.
+    pub(crate) earlier_ids: Vec<EarlierId>,
     pub(crate) lifetime: Lifetime,
     /// The idle timeout, if the application has chosen it for this session.
     pub(crate) chosen_idle_ms: Option<u64>,
@@ -51,7 +65,8 @@ pub(crate) struct NewSession {
 pub(crate) struct OldSession {
     pub(crate) key: SessionKey,
     pub(crate) context: VersionVector,
-    pub(crate) user: Option<UserName>,
+    /// `None` for a guest, and if the session is unavailable.
+    pub(crate) device: Option<SessionKey>,
     /// False if no node could serve it. The new session is then no copy of it.
     pub(crate) is_available: bool,
     /// True if the request already knows that another one has ended it.
@@ -89,17 +104,25 @@ impl WorkingCopy {
         let old = self.found.key().map(|key| OldSession {
             key,
             context: self.found.context.clone(),
-            user: self.stored_user().cloned(),
+            device: self.device(),
             is_available: !self.found.is_unavailable(),
             has_ended: self.found.has_ended,
             conditions: self.plan.conditions(),
         });
         let mut content = self.data.to_edits();
-        // The attributes of the old session include its marks.
-        content
-            .retain(|edit| ![RENEWED, MADE_FROM, BROWSER, EXAMPLE].contains(&edit.name().as_str()));
+        content.retain(|edit| !MARKS.contains(&edit.name().as_str()));
+        let mark_bytes = RENEWED_BYTES + MADE_FROM_BYTES + DEVICE_BYTES;
+        let mut earlier_ids = earlier_ids::of(&self.data);
+        let all_bytes = mark_bytes + DEVICE_BYTES + earlier_ids::value_bytes(&earlier_ids);
+        if step != SessionAction::Renew || !self.has_room(4, all_bytes) {
+            earlier_ids.clear();
+        }
         NewSession {
             marks: self.marks(user.as_ref()),
+            device: self.next_device(),
+            has_room_for_device: self.data.attributes.register(DEVICE).is_some()
+                || self.has_room(3, mark_bytes),
+            earlier_ids,
             step,
             user,
             promised_id: self.plan.promised_id.clone(),
@@ -113,6 +136,17 @@ impl WorkingCopy {
             unknown: self.found.unknown.as_deref().cloned(),
             replaced_keys: self.replaced_keys(),
             would_displace_login: self.is_just_replaced(),
+        }
+    }
+
+    /// A renewal stays on its device, and a sign-in begins a new one.
+    // Rule device-ends (D20).
+    fn next_device(&self) -> Option<SessionKey> {
+        match &self.plan.step {
+            SessionAction::Renew => self.device(),
+            SessionAction::SignIn { user, .. } => Some(self.found.key()?.next_device(user)),
+            SessionAction::Resume(user) => self.data.attributes.recorded_device(user.key()),
+            SessionAction::Keep | SessionAction::SignOut => None,
         }
     }
 
@@ -136,8 +170,8 @@ impl WorkingCopy {
         let keys: Vec<u8> = keys.flat_map(|key| key.0).collect();
         if !keys.is_empty() {
             marks.push(Edit::SetRegister(AttributeName::from_static(MADE_FROM), keys.into()));
-        } else if let Some(browser) = &self.options.browser {
-            marks.push(Edit::SetRegister(AttributeName::from_static(BROWSER), browser[..].into()));
+        } else if self.options.may_be_double_click {
+            marks.push(Edit::SetRegister(AttributeName::from_static(BROWSER), Vec::new().into()));
         }
         marks
     }
