@@ -201,12 +201,7 @@ async fn a_reset_ends_a_login_that_awaits_its_second_factor() {
     reset_in_database(&site.db, "ada").await;
     assert_eq!(location(&slow.post(&site.apps[1], "/second-step", ()).await), "/account");
     assert_eq!(site.account(&mut after_restart(slow.clone())).await, None);
-    // The copy's request has replaced the id, so the browser is first told to repeat its own.
-    let mut page = slow.get(&site.apps[2], "/account").await;
-    while page.status() == 307 {
-        let query = page.headers()["location"].to_str().unwrap();
-        page = slow.get(&site.apps[2], &format!("/account{query}")).await;
-    }
+    let page = slow.get(&site.apps[2], "/account").await;
     assert_eq!(page.status(), 401, "{page:?}");
 }
 

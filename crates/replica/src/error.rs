@@ -59,6 +59,10 @@ pub enum OpenError {
         "the tenant is unknown, or its name has other characters than letters, digits and -_.:[]"
     )]
     NoTenant,
+    /// A login or a renewal has just replaced the id that the browser has sent. Return this error,
+    /// and the layer lets the browser repeat the request with its new cookies.
+    #[error("the session has just got a new id: repeat the request")]
+    Replaced,
 }
 
 /// Why an attribute could not be written. Other edits of the request are not affected.

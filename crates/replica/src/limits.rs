@@ -122,7 +122,7 @@ pub(crate) const ROTATION_MS: u64 = 60_000;
 /// renewals. An owner that takes longer probably hangs, and any owner will do.
 pub(crate) const FIRST_OWNER_WAIT: Duration = Duration::from_secs(1);
 
-/// For this long, a client that needs a user and sends a replaced id is told to repeat its request,
+/// For this long, a browser that sends a replaced id is told to repeat its request,
 /// in milliseconds. Its new id is on its way, or lost.
 #[cfg(feature = "axum")]
 pub(crate) const REPEAT_MS: u64 = 3_000;
@@ -134,6 +134,10 @@ pub(crate) const REPEATS_MAX: usize = 3;
 /// How long each such answer is held back, so that the new id has time to arrive.
 #[cfg(feature = "axum")]
 pub(crate) const REPEAT_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long the cookie lasts that counts the repeats: a pause, and a slow request.
+#[cfg(feature = "axum")]
+pub(crate) const REPEAT_COOKIE_AGE: Duration = Duration::from_secs(10);
 
 /// The latest sessions of a user among which the successor of a replaced id is sought. Each costs a
 /// read, and a browser whose response was lost comes back within seconds.

@@ -15,6 +15,7 @@ use crate::session::request::{CookieKind, SetCookie};
 const LOGIN: &str = "~login";
 const ANONYMOUS: &str = "~anonymous";
 const GUEST: &str = "~guest";
+const REPEATS: &str = "~repeats";
 const FORM: &str = "~form-";
 
 /// The `Cookie` headers of a request. They are parsed when a handler asks for the session.
@@ -84,6 +85,8 @@ pub(super) fn kind_of(name: &[u8], section: &CookieSection) -> Option<CookieKind
         Some(CookieKind::Anonymous)
     } else if suffix == GUEST.as_bytes() {
         Some(CookieKind::Guest)
+    } else if suffix == REPEATS.as_bytes() {
+        Some(CookieKind::Repeats)
     } else {
         let end = str::from_utf8(suffix.strip_prefix(FORM.as_bytes())?).ok()?;
         // A response may repeat the name.
@@ -124,6 +127,7 @@ impl CookieWriter {
             CookieKind::Login => (&section.name, LOGIN, attributes),
             CookieKind::Anonymous => (&section.name, ANONYMOUS, attributes),
             CookieKind::Guest => (&section.name, GUEST, attributes),
+            CookieKind::Repeats => (&section.name, REPEATS, attributes),
             CookieKind::Form(end) => (&[&section.name, FORM].concat(), &**end, form_attributes),
         };
         let max_age = if value.is_empty() { Some(Duration::ZERO) } else { *max_age };

@@ -42,7 +42,7 @@ impl Error {
             Self::Read(ReadError::Kind { .. }) | Self::Commit(Commit::TooManySessions) => {
                 StatusCode::CONFLICT
             }
-            Self::Commit(Commit::Gone(_)) => StatusCode::GONE,
+            Self::Commit(Commit::Gone(_)) | Self::Open(OpenError::Replaced) => StatusCode::GONE,
             Self::Write(Write::TooMany { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Write(Write::Refused(error)) | Self::Commit(Commit::Refused(error)) => {
                 match error {

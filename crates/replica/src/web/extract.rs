@@ -33,11 +33,11 @@ impl Session {
     ///
     /// # Errors
     /// [`OpenError::Unavailable`] if no reachable node has the session;
-    /// [`OpenError::CrossOrigin`]; [`OpenError::NoLayer`].
+    /// [`OpenError::Replaced`]; [`OpenError::CrossOrigin`]; [`OpenError::NoLayer`].
     pub async fn from_extensions(extensions: &Extensions) -> Result<Self, OpenError> {
         let request = request_session(extensions)?;
-        request.note_extractor(false);
         let session = request.session().await;
+        request.check_replaced()?;
         if session.is_available() { Ok(session) } else { Err(OpenError::Unavailable) }
     }
 }
@@ -115,7 +115,7 @@ impl<S: Send + Sync> FromRequestParts<S> for LoginSession {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
         let request = request_session(&parts.extensions)?;
-        request.note_extractor(true);
+        request.note_login();
         Ok(Self(request.session().await))
     }
 }

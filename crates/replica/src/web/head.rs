@@ -1,8 +1,8 @@
 //! The headers of a request that this crate reads, and what they say about where it comes from.
 
 use axum::extract::Request;
-use axum::http::HeaderValue;
 use axum::http::uri::Authority;
+use axum::http::{HeaderValue, Method};
 
 use crate::session::request::Initiator;
 
@@ -11,6 +11,8 @@ use crate::session::request::Initiator;
 #[derive(Default)]
 pub(super) struct Head<'r> {
     is_method_safe: bool,
+    /// True for a WebSocket over HTTP/2.
+    is_connect: bool,
     authority: Option<&'r Authority>,
     pub(super) accept: Option<&'r HeaderValue>,
     pub(super) content_type: Option<&'r HeaderValue>,
@@ -23,6 +25,7 @@ pub(super) struct Head<'r> {
     host: Option<&'r HeaderValue>,
     pub(super) origin: Option<&'r HeaderValue>,
     pub(super) referer: Option<&'r HeaderValue>,
+    upgrade: Option<&'r HeaderValue>,
     /// Browsers send it when they load a page.
     pub(super) upgrade_insecure: Option<&'r HeaderValue>,
 }
@@ -31,6 +34,7 @@ impl<'r> Head<'r> {
     pub(super) fn of<B>(request: &'r Request<B>) -> Self {
         let mut head = Self {
             is_method_safe: request.method().is_safe(),
+            is_connect: request.method() == Method::CONNECT,
             authority: request.uri().authority(),
             ..Self::default()
         };
@@ -44,6 +48,7 @@ impl<'r> Head<'r> {
                 "referer" => &mut head.referer,
                 "sec-fetch-dest" => &mut head.fetch_destination,
                 "sec-fetch-site" => &mut head.fetch_site,
+                "upgrade" => &mut head.upgrade,
                 "upgrade-insecure-requests" => &mut head.upgrade_insecure,
                 "x-forwarded-host" => &mut head.forwarded_host,
                 "x-forwarded-proto" => &mut head.forwarded_protocol,
@@ -76,6 +81,12 @@ impl<'r> Head<'r> {
     /// Over plain HTTP, a browser still names the origin of a post, and marks the load of a page.
     pub(super) const fn is_from_browser(&self) -> bool {
         self.fetch_site.is_some() || self.origin.is_some() || self.upgrade_insecure.is_some()
+    }
+
+    /// True if the client is sure to follow a redirect with its present cookies. A program may not,
+    /// and a WebSocket does not.
+    pub(super) const fn follows_redirects(&self) -> bool {
+        self.fetch_site.is_some() && self.upgrade.is_none() && !self.is_connect
     }
 
     pub(super) fn has_other_origin(&self) -> bool {

@@ -80,16 +80,14 @@ use crate::replica::Replica;
 ///
 /// # Requests during a login
 ///
-/// A sign-in or a renewal changes the id, and another tab may still send the old one. For a minute,
-/// the layer drops the edits of such a request, because a new session would replace the new
-/// cookies.
-///
-/// The request gets 410, unless it accepts `text/html`, makes or checks a CSRF token, or is refused
-/// anyway. So a visitor can use the login page again if the response to a login was lost.
-///
-/// For the first three seconds, [`Error::NotSignedIn`] becomes a redirect to the same URL with a
-/// trailing `&`, so the browser repeats the request with its new cookies. A handler that takes
+/// A sign-in or a renewal changes the id, and another tab may still send the old one. A browser is
+/// then told to repeat its request, up to three times, before the handler runs. A handler that takes
 /// `LoginSession` is exempt.
+///
+/// Otherwise the handler sees a guest, and for a minute the layer drops its edits, because a new
+/// session would replace the new cookies. The request gets 410, unless it accepts `text/html`, makes
+/// or checks a CSRF token, or is refused anyway. So a visitor can use the login page again if the
+/// response to a login was lost.
 ///
 /// # Requests from other sites
 ///
@@ -304,7 +302,8 @@ impl SessionLayer {
         self
     }
 
-    /// Sets only the id, its version token and, for "stay signed in", the refresh token.
+    /// Sets only the id, its version token and, for "stay signed in", the refresh token. A cookie that
+    /// counts [repeated requests](Self#requests-during-a-login) may appear for a few seconds.
     ///
     /// The other cookies keep a new anonymous session from displacing the session that a browser
     /// has. So choose this if your application starts no session before the login: it sets no

@@ -6,9 +6,8 @@ use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use axum::extract::{OriginalUri, Request};
+use axum::extract::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, SET_COOKIE, VARY};
-use axum::http::uri::PathAndQuery;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
@@ -33,7 +32,7 @@ use crate::replica::Replica;
 use crate::session::Session;
 use crate::session::finish_on_drop::FinishOnDrop;
 use crate::session::request::{
-    Carrier, Client, ClientSession, HandlerOutcome, Initiator, Reply, SentCookies,
+    Carrier, Client, ClientSession, HandlerOutcome, Initiator, Reply, SentCookies, SetCookie,
 };
 
 /// Header with the acknowledgements of a write: `got/asked`.
@@ -63,8 +62,7 @@ struct Inner {
     is_method_safe: bool,
     /// True if the request needs the approval of a `SameOriginLayer` to get its session.
     may_be_forged: bool,
-    /// As the client has sent them. `None` without a query.
-    path_and_query: Option<PathAndQuery>,
+    follows_redirects: bool,
     /// The content type, if the request is a gRPC call.
     grpc: Option<HeaderValue>,
     /// The `on_error` of the innermost layer that has one.
@@ -75,8 +73,8 @@ struct Inner {
     opened: OnceCell<ClientSession>,
     /// True once the application has asked for the session, or a layer prolongs on every request.
     is_use: AtomicBool,
-    /// True if the session was last asked for by `LoginSession`.
-    is_login: AtomicBool,
+    /// Set if the last extractor has refused a replaced id: the cookie that counts the repeat.
+    repeat: Mutex<Option<Box<SetCookie>>>,
 }
 
 impl RequestSession {
@@ -91,7 +89,6 @@ impl RequestSession {
         let failed_request = || Box::new(FailedRequest::of(request, &head));
         let on_error = settings.on_error.clone().map(|render| (render, failed_request()));
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
-        let uri = request.extensions().get().map_or_else(|| request.uri(), |OriginalUri(uri)| uri);
         Self(Arc::new(Inner {
             settings: settings.clone(),
             cookies,
@@ -101,13 +98,13 @@ impl RequestSession {
             initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
             may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
-            path_and_query: uri.path_and_query().filter(|it| it.query().is_some()).cloned(),
+            follows_redirects: head.follows_redirects(),
             grpc: grpc::content_type(&head),
             on_error: Mutex::new(on_error),
             outer: outer.unwrap_or_default(),
             opened: OnceCell::new(),
             is_use: AtomicBool::new(false),
-            is_login: AtomicBool::new(false),
+            repeat: Mutex::new(None),
         }))
     }
 
@@ -145,9 +142,20 @@ impl RequestSession {
         Err(OpenError::CrossOrigin)
     }
 
-    /// A login is never repeated. The last extractor decides, which is that of the handler.
-    pub(super) fn note_extractor(&self, is_login: bool) {
-        self.0.is_login.store(is_login, Ordering::Relaxed);
+    /// Refuses a request that its browser can repeat with newer cookies, before the handler takes its
+    /// user for a guest.
+    pub(super) fn check_replaced(&self) -> Result<(), OpenError> {
+        if !self.0.follows_redirects || self.0.grpc.is_some() {
+            return Ok(());
+        }
+        let mut repeat = self.0.repeat.lock();
+        *repeat = self.0.opened.get().and_then(ClientSession::next_repeat).map(Box::new);
+        if repeat.is_some() { Err(OpenError::Replaced) } else { Ok(()) }
+    }
+
+    /// A login or logout is never repeated. The last extractor decides, which is that of the handler.
+    pub(super) fn note_login(&self) {
+        *self.0.repeat.lock() = None;
     }
 
     /// Returns the session of this request, which may be unavailable. The first call opens it.
@@ -252,10 +260,9 @@ impl RequestSession {
             response = Error::from(error).into_response();
         } else if reply.has_signed_in && self.0.grpc.is_some() {
             response = grpc::end_at_failure(response, opened.session().clone());
-        } else if opened.awaits_cookies() && self.lacks_user(&response) {
-            let query = self.0.path_and_query.as_ref().and_then(PathAndQuery::query);
-            let repeat = repeat::response(query.unwrap_or_default());
-            response = Box::pin(repeat).await.unwrap_or(response);
+        } else if let Some(count) = self.take_repeat(outcome, &reply) {
+            reply.cookies.push(*count);
+            response = Box::pin(repeat::response()).await;
         }
         // Render after the commit: `on_error` may change the status.
         response = self.render(response);
@@ -316,16 +323,15 @@ impl RequestSession {
         failure.map_or(status, |failure| failure.max(status))
     }
 
-    /// True if the request was refused only because nobody is signed in.
-    fn lacks_user(&self, response: &Response) -> bool {
-        let extensions = response.extensions();
-        let lacks_user = match extensions.get::<RenderedStatus>() {
-            Some(status) if status.after == response.status() => status.lacks_user,
-            _ => extensions
-                .get()
-                .is_some_and(|error: &Arc<Error>| matches!(**error, Error::NotSignedIn)),
-        };
-        lacks_user && self.0.grpc.is_none() && !self.0.is_login.load(Ordering::Relaxed)
+    /// The cookie for a repeat, unless the handler has gone on in spite of the refusal, and may have
+    /// changed something.
+    fn take_repeat(&self, outcome: HandlerOutcome, reply: &Reply) -> Option<Box<SetCookie>> {
+        let has_stopped = outcome != HandlerOutcome::Succeeded || self.0.is_method_safe;
+        self.0
+            .repeat
+            .lock()
+            .take()
+            .filter(|_| has_stopped && !reply.has_user && !reply.has_signed_out)
     }
 
     /// An event stream ends with its session, and when the node has drained: it would keep the
@@ -487,10 +493,8 @@ impl NestedRequest {
             }
         }
         if settings.on_error.is_some() {
-            let lacks_user = self.request.lacks_user(&response);
             response = self.request.render(response);
-            let status =
-                RenderedStatus { before: self.status, after: response.status(), lacks_user };
+            let status = RenderedStatus { before: self.status, after: response.status() };
             response.extensions_mut().insert(status);
         }
         response
@@ -502,7 +506,6 @@ impl NestedRequest {
 struct RenderedStatus {
     before: StatusCode,
     after: StatusCode,
-    lacks_user: bool,
 }
 
 impl Drop for NestedRequest {

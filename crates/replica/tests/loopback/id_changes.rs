@@ -5,15 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Path, Query};
-use axum::http::{HeaderName, Response, StatusCode};
-use axum::response::{IntoResponse as _, Redirect};
-use axum::routing::{any, get};
+use axum::http::{Response, StatusCode};
 use futures_util::future::join_all;
 use replica::testing::Browser;
 use replica::{
-    Attributes, AuthUser, CommitError, EditError, Error, LoginSession, Register, Replica, Session,
-    SessionId, SessionLayer, SignIn,
+    Attributes, CommitError, EditError, Error, LoginSession, Register, Replica, Session, SessionId,
+    SignIn,
 };
 use tokio::sync::Barrier;
 
@@ -566,85 +563,6 @@ async fn bound_double_click_ms() {
     node.advance_clock(Duration::from_secs(3));
     let second = click(&new, &app, "/login?user=ada").await;
     assert_eq!(are_signed_in(&app, [&oldest, &first, &second]).await, [false, true, true]);
-}
-
-/// Guests are sent to the login page, by an inner layer if `is_nested`.
-fn account(node: &Replica, is_nested: bool) -> Router {
-    let sessions =
-        SessionLayer::new(node).on_error(|_, _, _| Redirect::to("/login").into_response());
-    let wrong_password = async |_: LoginSession| Error::NotSignedIn;
-    let routes = Router::new().route("/password", any(wrong_password));
-    let routes = routes.fallback(async |AuthUser(user): AuthUser| user.to_string()).layer(sessions);
-    if is_nested { routes.layer(SessionLayer::new(node)) } else { routes }
-}
-
-#[tokio::test]
-async fn a_request_with_an_id_that_was_just_replaced_is_repeated() {
-    let node = Replica::local().await.unwrap();
-    let app = app(&node);
-    for (start, change) in [("/login?user=ada", "/renew"), ("/incr", "/remember")] {
-        for (method, path, location, is_nested) in [
-            ("GET", "/", "?&", false),
-            ("POST", "/shop/order?item=a/b", "?item=a/b&", true),
-            ("GET", "//other.example", "?&", false),
-        ] {
-            let account = account(&node, is_nested);
-            let mut browser = visited(&app, start).await;
-            let mut slow = browser.clone();
-            browser.ok(&app, change).await;
-            let answer = slow.send(&account, request(method, path, &[])).await;
-            assert_eq!((answer.status().as_u16(), set_cookies(&answer)), (307, 0), "{answer:?}");
-            assert_eq!(answer.headers()["location"], location);
-            assert_eq!(answer.headers()["cache-control"], "no-store");
-            assert_eq!(browser.send(&account, request(method, path, &[])).await.body(), "ada");
-        }
-    }
-}
-
-/// Each request reaches a node that has not seen the old id yet.
-#[tokio::test]
-async fn a_browser_that_has_lost_its_new_id_reaches_the_login_page_after_three_redirects() {
-    let cluster = Cluster::in_step(Members::Fixed, 4, "").await;
-    let mut browser = visited(cluster.app(1), "/login?user=ada").await;
-    browser.clone().ok(cluster.app(1), "/renew").await;
-    let mut path = "/?page=2".to_owned();
-    for (node, status) in cluster.nodes().zip([307, 307, 307, 303]) {
-        let Query(query) =
-            Query::<Vec<(String, u8)>>::try_from_uri(&path.parse().unwrap()).unwrap();
-        assert_eq!(query, [("page".to_owned(), 2)]);
-        let answer = browser.get(&account(node, false), &path).await;
-        assert_eq!(answer.status(), status, "{path}");
-        path = format!("/{}", answer.headers()["location"].to_str().unwrap());
-    }
-    // The first node has known the id for three pauses.
-    browser.expect(&account(cluster.node(1), false), "/", StatusCode::SEE_OTHER).await;
-}
-
-#[tokio::test]
-async fn a_login_a_header_and_a_session_that_has_ended_otherwise_are_not_repeated() {
-    let node = Replica::local().await.unwrap();
-    let (app, account) = (app(&node), account(&node, false));
-    for (change, path) in [("/renew", "/password"), ("/logout", "/")] {
-        let mut browser = visited(&app, "/login?user=ada").await;
-        browser.clone().ok(&app, change).await;
-        browser.expect(&account, path, StatusCode::SEE_OTHER).await;
-    }
-    let session = signed_in(&node, "ada").await;
-    let value = [session.id().unwrap().to_cookie(), session.token().unwrap()].join(".");
-    let api = Router::new()
-        .route(
-            "/{renews}",
-            get(async |_: AuthUser, session: Session, Path(renews): Path<bool>| {
-                if renews {
-                    session.renew();
-                }
-            }),
-        )
-        .layer(SessionLayer::new(&node).session_header(HeaderName::from_static("x-session")));
-    for (path, status) in [("/true", 200), ("/false", 401)] {
-        let call = request("GET", path, &[("x-session", &value)]);
-        assert_eq!(Browser::default().send(&api, call).await.status(), status);
-    }
 }
 
 #[tokio::test]

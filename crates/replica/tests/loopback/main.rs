@@ -31,6 +31,7 @@ mod persistence;
 mod plain_hyper;
 mod refused_cookies;
 mod remember;
+mod repeats;
 mod replaced_ids;
 mod routes;
 mod same_origin;

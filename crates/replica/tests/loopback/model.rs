@@ -43,6 +43,8 @@ const DAY: u64 = 24 * HOUR;
 /// timeout, past the absolute timeout, and past the end of a refresh token.
 const WAITS: [u64; 7] = [31, 61, 20 * MINUTE, HOUR, HOUR, 25 * HOUR, 31 * DAY];
 
+const SAME_ORIGIN_BY_HOST: [(&str, &str); 2] = [("host", "shop"), ("origin", "https://shop")];
+
 const FAILURES: [u16; 5] = [401, 408, 422, 500, 503];
 
 /// What becomes of a response.
@@ -374,7 +376,7 @@ impl Visitor {
         let mut slow = self.browser.clone();
         self.get(apps[0], "/renew", Delivery::AtOnce).await;
         self.before_sign_in = None;
-        let answer = slow.get(apps[1], "/account").await;
+        let answer = slow.send(apps[1], request("GET", "/account", &[SAME_ORIGIN])).await;
         self.receive(&answer);
         ensure(answer.status() == 307, "a request during a renewal is not repeated")?;
         self.look_at(apps[1], "/account", Delivery::AtOnce).await
@@ -428,7 +430,11 @@ impl Visitor {
     }
 
     async fn get(&mut self, app: &Router, path: &str, delivery: Delivery) -> Response<String> {
-        let answer = self.browser.clone().send(app, request("GET", path, &[SAME_ORIGIN])).await;
+        // A browser that lacks its new id would only wait for three redirects, and then go on as one
+        // that sends no `Sec-Fetch-Site`.
+        let headers: &[_] =
+            if self.has_missed_cookies { &SAME_ORIGIN_BY_HOST } else { &[SAME_ORIGIN] };
+        let answer = self.browser.clone().send(app, request("GET", path, headers)).await;
         let route = path.split('/').nth(1).unwrap();
         let (status, cookies) = (answer.status(), set_cookies(&answer));
         self.history.push(format!("    {route}: {status}, {cookies} cookies, {delivery:?}"));

@@ -71,6 +71,8 @@ pub(crate) enum CookieKind {
     Anonymous,
     /// `ID.TOKEN` of an anonymous session that a request of another site has started.
     Guest,
+    /// How often the browser was told to repeat a request with a replaced id.
+    Repeats,
     /// The form key of a new anonymous session. The name of the cookie ends with this text.
     Form(String),
 }
@@ -103,6 +105,7 @@ pub(crate) struct SentCookies {
     pub(super) login: Option<String>,
     pub(super) anonymous: Option<String>,
     pub(super) guest: Option<String>,
+    pub(super) repeats: Option<String>,
     /// The end of the name and the value of each form cookie.
     pub(super) forms: Vec<(String, String)>,
 }
@@ -128,6 +131,9 @@ impl SentCookies {
                 self.anonymous = Some(text(value).to_owned());
             }
             CookieKind::Guest if self.guest.is_none() => self.guest = Some(text(value).to_owned()),
+            CookieKind::Repeats if self.repeats.is_none() => {
+                self.repeats = Some(text(value).to_owned());
+            }
             CookieKind::Form(name)
                 if name.len() == FORM_NAME_CHARACTERS && self.forms.len() < FORMS_MAX =>
             {
@@ -139,6 +145,7 @@ impl SentCookies {
             | CookieKind::Login
             | CookieKind::Anonymous
             | CookieKind::Guest
+            | CookieKind::Repeats
             | CookieKind::Form(_) => {}
         }
     }

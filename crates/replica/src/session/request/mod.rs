@@ -7,6 +7,7 @@
 mod client;
 mod find;
 mod former_cookies;
+mod repeats;
 mod reply;
 mod spare_cookies;
 
@@ -18,7 +19,6 @@ use session::VersionVector;
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
-use crate::limits::REPEAT_MS;
 use crate::session::Session;
 use crate::session::failure::Failure;
 use crate::session::plan::Scope;
@@ -138,15 +138,6 @@ impl ClientSession {
 
     pub(crate) const fn session(&self) -> &Session {
         &self.session
-    }
-
-    /// True if the browser is about to get the cookies that replace those of this request.
-    pub(crate) fn awaits_cookies(&self) -> bool {
-        let working = self.session.working();
-        let is_fresh = |key| self.session.repository().replaced_for_ms(key) < REPEAT_MS;
-        self.client.carrier == Carrier::Cookies
-            && working.is_just_replaced()
-            && working.replaced_keys().into_iter().any(is_fresh)
     }
 
     /// The request counts as a use of the session.

@@ -44,7 +44,7 @@ impl SetCookie {
         match self.kind {
             CookieKind::Id | CookieKind::VersionToken | CookieKind::RefreshToken => true,
             CookieKind::Login | CookieKind::Anonymous | CookieKind::Guest => self.value.is_empty(),
-            CookieKind::Form(_) => false,
+            CookieKind::Repeats | CookieKind::Form(_) => false,
         }
     }
 }
