@@ -12,6 +12,7 @@
 #![allow(missing_docs, reason = "no other crate uses this one; most names need no explanation")]
 
 pub mod applications;
+pub mod callbacks;
 pub mod chaos;
 pub mod cluster;
 pub mod compat;

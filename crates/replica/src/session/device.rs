@@ -27,7 +27,13 @@ impl Repository {
             return Ok(None);
         };
         let derived = named.next_device(user);
-        let earlier = self.earlier_login(user, &new.replaced_keys, derived);
+        let earlier = async {
+            if new.withheld_device == Some(named) {
+                // No login has followed a device that has not ended.
+                self.driver.tombstone(named).await?;
+            }
+            self.earlier_login(user, &new.replaced_keys, derived).await
+        };
         let (earlier, end) = join(earlier, self.driver.tombstone(derived)).await;
         let Some(earlier) = earlier else {
             new.device = match end {

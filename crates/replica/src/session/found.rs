@@ -15,6 +15,8 @@ pub(super) struct Found {
     pub(super) unknown: Option<Box<(SessionKey, Option<VersionToken>)>>,
     /// The device of the last signed-in session that the request has read or created.
     pub(super) device: Option<SessionKey>,
+    /// The device of a login that the browser has, and has withheld from this request.
+    pub(super) withheld_device: Option<SessionKey>,
     /// True if the reload before a renewal has found the session ended.
     pub(super) has_ended: bool,
     /// The version at which the request read the session.

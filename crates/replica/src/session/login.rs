@@ -101,13 +101,16 @@ impl Repository {
         let id = new.promised_id.clone().unwrap_or_else(|| self.generate_id(new.user.as_ref()));
         let key = id.key();
         let lost_device = Box::pin(self.continue_earlier_login(new)).await?;
-        let replaced_device = lost_device.or_else(|| new.old.as_ref()?.device);
+        let replaced_device =
+            lost_device.or_else(|| new.old.as_ref()?.device).or(new.withheld_device);
 
         let (header, mut receipt) = self.store_new_session(key, new, replaced_device).await?;
 
-        if let Some(device) = lost_device {
-            // Best effort: the sign-in holds anyway.
-            let _ = self.end(device, VersionVector::new(), EndReason::Rotated).await;
+        for device in [lost_device, new.withheld_device].into_iter().flatten() {
+            let ended = self.end(device, VersionVector::new(), EndReason::Rotated).await;
+            if let Err(Failure { error, .. }) = ended {
+                tracing::warn!("a replaced login may stay valid: {error}");
+            }
         }
         if let Some(old) = &new.old {
             match self.take_place_of(old, new, key).await {

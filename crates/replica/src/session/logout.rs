@@ -27,6 +27,10 @@ impl Session {
         self.end_unknown().await?;
         refresh_tokens_ended.await?;
         self.end_renewal().await?;
+        let withheld_device = self.working().found.withheld_device;
+        if let Some(device) = withheld_device {
+            self.repository().end(device, VersionVector::new(), reason).await?;
+        }
         self.working().note_sign_out();
         Ok(report)
     }

@@ -1,6 +1,6 @@
 //! Lists of messages. They are stored as sets, whose elements begin with a position.
 
-use session::Edit;
+use session::{AttributeName, Edit, EncodedValue};
 
 use crate::error::Result;
 use crate::limits::MESSAGES_MAX;
@@ -44,13 +44,21 @@ impl Session {
     /// value, nothing is written. A value that no longer decodes, as after a rollback, is dropped
     /// with a warning.
     ///
+    /// A signed-in user also gets the values that a post from another site has pushed.
+    ///
     /// See the example of [`Messages`].
     ///
     /// # Errors
     /// The attribute is no list of messages.
     pub fn take_all<T, C: Codec<T>>(&self, key: Messages<T, C>) -> Result<Vec<T>> {
         let name = key.into_name();
-        let elements = self.elements(&name)?;
+        let mut elements = self.take_elements(&name)?;
+        let guest = self.working().guest.clone();
+        if let Some(guest) = guest {
+            // Another site has started that session, and must not be able to fail this request.
+            elements.extend(guest.take_elements(&name).unwrap_or_default());
+            elements.sort();
+        }
         let mut values = Vec::new();
         for element in &elements {
             let value = element.bytes().get(POSITION_BYTES..).unwrap_or_default();
@@ -63,9 +71,14 @@ impl Session {
                 ),
             }
         }
-        for element in elements {
-            self.edit(Edit::RemoveElement(name.clone(), element))?;
-        }
         Ok(values)
+    }
+
+    fn take_elements(&self, name: &AttributeName) -> Result<Vec<EncodedValue>> {
+        let elements = self.elements(name)?;
+        for element in &elements {
+            self.edit(Edit::RemoveElement(name.clone(), element.clone()))?;
+        }
+        Ok(elements)
     }
 }

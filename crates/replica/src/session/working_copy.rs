@@ -18,6 +18,7 @@ pub(super) use self::attempt::{Action, Attempt, Undo};
 pub(super) use self::changes::ClientChanges;
 pub(super) use self::new_session::{NewSession, OldSession};
 use crate::error::{CommitError, WriteError};
+use crate::session::Session;
 use crate::session::found::{Found, Presence};
 use crate::session::login_time;
 use crate::session::plan::{Attributes, Plan, Scope, SessionAction};
@@ -40,6 +41,8 @@ pub(super) struct WorkingCopy {
     before: Option<AttributeMap>,
     pub(super) options: Options,
     pub(super) refresh_cookie: RefreshCookie,
+    /// A session that a request of another site has started beside this one. Only its messages count.
+    pub(super) guest: Option<Session>,
     #[cfg(feature = "axum")]
     pub(super) forms: Forms,
 }
@@ -113,6 +116,7 @@ impl WorkingCopy {
                 edits_device: false,
             },
             refresh_cookie: RefreshCookie::default(),
+            guest: None,
             #[cfg(feature = "axum")]
             forms: Forms::default(),
         }
@@ -346,6 +350,7 @@ impl WorkingCopy {
         if scope == Scope::Endings {
             self.plan = self.plan.endings(self.proven_user(), self.found.exists());
             self.undo_edits();
+            self.guest.iter().for_each(Session::discard);
             if let Some(stamp) = self.plan.changed_stamp {
                 self.set_changed_stamp(stamp);
             }
@@ -355,6 +360,7 @@ impl WorkingCopy {
     pub(super) fn discard(&mut self) {
         self.plan = Plan::default();
         self.undo_edits();
+        self.guest.iter().for_each(Session::discard);
     }
 
     // --- fresh copies ---

@@ -15,6 +15,7 @@ use crate::session::request::{CookieKind, SetCookie};
 const LOGIN: &str = "~login";
 const ANONYMOUS: &str = "~anonymous";
 const GUEST: &str = "~guest";
+const DEVICE: &str = "~device";
 const REPEATS: &str = "~repeats";
 const FORM: &str = "~form-";
 
@@ -85,6 +86,8 @@ pub(super) fn kind_of(name: &[u8], section: &CookieSection) -> Option<CookieKind
         Some(CookieKind::Anonymous)
     } else if suffix == GUEST.as_bytes() {
         Some(CookieKind::Guest)
+    } else if suffix == DEVICE.as_bytes() {
+        Some(CookieKind::Device)
     } else if suffix == REPEATS.as_bytes() {
         Some(CookieKind::Repeats)
     } else {
@@ -102,6 +105,8 @@ pub(super) struct CookieWriter {
     attributes: String,
     /// Links of other sites must bring the form cookies, or nothing would limit their number.
     form_attributes: String,
+    /// Posts of other sites must bring the cookie of the device.
+    device_attributes: String,
 }
 
 impl CookieWriter {
@@ -114,12 +119,13 @@ impl CookieWriter {
             section: section.clone(),
             attributes: section.attributes(section.same_site),
             form_attributes: section.attributes(for_forms),
+            device_attributes: section.attributes(SameSite::None),
         }
     }
 
     pub(super) fn write(&self, cookie: &SetCookie, headers: &mut HeaderMap) {
         let SetCookie { kind, value, max_age } = cookie;
-        let Self { section, attributes, form_attributes } = self;
+        let Self { section, attributes, form_attributes, device_attributes } = self;
         let (name, suffix, attributes) = match kind {
             CookieKind::Id => (&section.name, "", attributes),
             CookieKind::VersionToken => (&section.token_name, "", attributes),
@@ -127,6 +133,7 @@ impl CookieWriter {
             CookieKind::Login => (&section.name, LOGIN, attributes),
             CookieKind::Anonymous => (&section.name, ANONYMOUS, attributes),
             CookieKind::Guest => (&section.name, GUEST, attributes),
+            CookieKind::Device => (&section.name, DEVICE, device_attributes),
             CookieKind::Repeats => (&section.name, REPEATS, attributes),
             CookieKind::Form(end) => (&[&section.name, FORM].concat(), &**end, form_attributes),
         };

@@ -308,7 +308,8 @@ impl SessionLayer {
     /// The other cookies keep a new anonymous session from displacing the session that a browser
     /// has. So choose this if your application starts no session before the login: it sets no
     /// attribute for an anonymous visitor, and calls no
-    /// [`csrf_token`](crate::Session::csrf_token) for one. It overrides
+    /// [`csrf_token`](crate::Session::csrf_token) for one. Nor may another site post a login to it, as
+    /// with SAML: that could not end the browser's previous session. It overrides
     /// [`keep_user_across_sites`](Self::keep_user_across_sites). Of nested layers, the outermost
     /// decides.
     #[must_use]

@@ -58,6 +58,7 @@ struct Inner {
     cookie_refusal: Option<CookieRefusal>,
     accept: Option<HeaderValue>,
     is_browser: bool,
+    loads_page: bool,
     initiator: Initiator,
     is_method_safe: bool,
     /// True if the request needs the approval of a `SameOriginLayer` to get its session.
@@ -95,6 +96,7 @@ impl RequestSession {
             cookie_refusal: CookieRefusal::of(&head, settings),
             accept: head.accept.cloned(),
             is_browser: head.is_from_browser(),
+            loads_page: head.fetch_destination.is_some_and(|it| it == "document"),
             initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
             may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
@@ -181,6 +183,7 @@ impl RequestSession {
             carrier: if has_header { Carrier::Header } else { Carrier::Cookies },
             initiator: *initiator,
             is_browser: self.0.is_browser,
+            loads_page: self.0.loads_page,
             is_method_safe: *is_method_safe,
             keeps_user: settings.keeps_user,
             has_spare_cookies: settings.has_spare_cookies,

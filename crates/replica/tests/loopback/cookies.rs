@@ -217,7 +217,7 @@ async fn signing_out_of_an_unknown_session_clears_the_cookies() {
         let answer = browser.get(cluster.app(2), "/logout").await;
         assert_eq!(
             (answer.status(), set_cookies(&answer)),
-            (StatusCode::OK, 6),
+            (StatusCode::OK, 7),
             "{}",
             answer.body()
         );

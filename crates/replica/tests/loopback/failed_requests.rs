@@ -166,7 +166,7 @@ async fn saved_edits_stay_with_any_status() {
         let app = page(cluster.node(1), handler);
         let mut browser = browser(&cluster, None).await;
         let answer = browser.get(&app, "/").await;
-        assert_eq!((answer.status(), set_cookies(&answer)), (status, 4));
+        assert_eq!((answer.status(), set_cookies(&answer)), (status, 5));
         assert!(!answer.headers().contains_key("replica-ack"), "{status}: edits were dropped");
         assert_eq!(browser.ok(cluster.app(2), "/whoami").await, "ada", "{status}");
         assert_eq!(browser.ok(cluster.app(2), "/count").await, "1", "{status}");

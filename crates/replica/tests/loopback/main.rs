@@ -6,6 +6,7 @@ mod active_users;
 mod agreed;
 mod busy_application;
 mod caching;
+mod callbacks;
 mod cluster;
 mod cookie_settings;
 mod cookies;

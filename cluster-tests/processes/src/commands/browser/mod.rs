@@ -13,7 +13,7 @@ use processes::ports::free_port_range;
 use processes::process::Process;
 use processes::wait::TIMEOUT;
 use processes::webdriver::BrowserPrograms;
-use processes::{forms, navigation};
+use processes::{callbacks, forms, navigation};
 use rustix::process::Signal;
 
 use self::visitor::{NODES, SCREENSHOTS, Visitor};
@@ -21,6 +21,7 @@ use self::visitor::{NODES, SCREENSHOTS, Visitor};
 pub(super) fn run() -> Result<ExitCode> {
     let programs = BrowserPrograms::find()?;
     forms::test(&programs)?;
+    callbacks::test(&programs)?;
     navigation::test(&programs)?;
     // The page and each node have a port.
     let port = free_port_range(1 + NODES.len() as u16)?;

@@ -26,6 +26,8 @@ pub(crate) struct Client {
     pub(crate) initiator: Initiator,
     /// False for a program.
     pub(crate) is_browser: bool,
+    /// True if the browser says that the response becomes the page of a tab.
+    pub(crate) loads_page: bool,
     pub(crate) is_method_safe: bool,
     /// True if attributes that a link of another site sets do not displace a user.
     pub(crate) keeps_user: bool,
@@ -59,7 +61,7 @@ pub(crate) enum Initiator {
 }
 
 /// One of our cookies, whatever name the configuration gives it.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) enum CookieKind {
     Id,
     VersionToken,
@@ -71,6 +73,8 @@ pub(crate) enum CookieKind {
     Anonymous,
     /// `ID.TOKEN` of an anonymous session that a request of another site has started.
     Guest,
+    /// The signed key of the device. Requests of other sites bring it too.
+    Device,
     /// How often the browser was told to repeat a request with a replaced id.
     Repeats,
     /// The form key of a new anonymous session. The name of the cookie ends with this text.
@@ -105,6 +109,7 @@ pub(crate) struct SentCookies {
     pub(super) login: Option<String>,
     pub(super) anonymous: Option<String>,
     pub(super) guest: Option<String>,
+    pub(super) device: Option<String>,
     pub(super) repeats: Option<String>,
     /// The end of the name and the value of each form cookie.
     pub(super) forms: Vec<(String, String)>,
@@ -131,6 +136,9 @@ impl SentCookies {
                 self.anonymous = Some(text(value).to_owned());
             }
             CookieKind::Guest if self.guest.is_none() => self.guest = Some(text(value).to_owned()),
+            CookieKind::Device if self.device.is_none() => {
+                self.device = Some(text(value).to_owned());
+            }
             CookieKind::Repeats if self.repeats.is_none() => {
                 self.repeats = Some(text(value).to_owned());
             }
@@ -145,6 +153,7 @@ impl SentCookies {
             | CookieKind::Login
             | CookieKind::Anonymous
             | CookieKind::Guest
+            | CookieKind::Device
             | CookieKind::Repeats
             | CookieKind::Form(_) => {}
         }

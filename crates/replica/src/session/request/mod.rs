@@ -5,6 +5,7 @@
 //! ```
 
 mod client;
+mod device_cookie;
 mod find;
 mod former_cookies;
 mod repeats;
@@ -13,8 +14,7 @@ mod spare_cookies;
 
 use std::sync::Arc;
 
-use protocol::TouchedCopy;
-use protocol::UnavailableReason;
+use protocol::{Ack, TouchedCopy, UnavailableReason};
 use session::VersionVector;
 
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
@@ -28,6 +28,8 @@ use crate::session::repository::Repository;
 /// A session, and the request that has opened it.
 pub(crate) struct ClientSession {
     session: Session,
+    /// The session in the cookie `~guest` of a signed-in user. It may have ended.
+    guest: Option<Session>,
     /// Boxed, so that the futures of all handlers stay small.
     client: Box<Client>,
 }
@@ -74,14 +76,20 @@ impl ClientSession {
         if !client.cookies.refresh_tokens.is_empty() {
             Box::pin(client.cookies.use_refresh_tokens(&session)).await;
         }
+        let mut guest = None;
+        if client.cookies.guest.is_some() && session.is_signed_in() {
+            guest = Box::pin(spare.open_guest_beside()).await;
+        }
         {
             let mut working = session.working();
+            working.guest.clone_from(&guest);
+            working.found.withheld_device = spare.withheld_device();
             spare.accept_forms(&mut working);
             working.options.requested_at = Some(repository.now());
             working.options.may_be_double_click =
                 client.is_browser && repository.config.session().max_per_user.is_some();
         }
-        Self { session, client }
+        Self { session, guest, client }
     }
 
     /// Commits what the `outcome` allows of the plan. `is_page` tells whether a browser will show
@@ -91,7 +99,7 @@ impl ClientSession {
         outcome: HandlerOutcome,
         is_page: impl FnOnce() -> bool,
     ) -> Reply {
-        let Self { session, client } = self;
+        let Self { session, guest, client } = self;
         if !client.cookies.refresh_tokens.is_empty() {
             session.exchange_refresh_token().await;
         }
@@ -111,6 +119,14 @@ impl ClientSession {
             (outcome.scope(working.plan.has_new_id), working.plan.step.is_sign_in())
         };
         let failure = self.commit_with_endings(scope).await.err();
+        if let Some(guest) = guest.as_ref().filter(|guest| guest.working().is_dirty())
+            && failure.is_none()
+        {
+            // No version token tells the next node that the messages are taken. If this fails, a
+            // page shows them again.
+            guest.set_ack_level(Ack::All);
+            let _ = Box::pin(guest.commit(scope)).await;
+        }
         let mut reply = self.reply(failure.map(|failure| session.note_cause(failure)));
         match scope {
             Scope::All => reply.has_signed_in = signs_in && reply.error.is_none(),

@@ -43,7 +43,9 @@ impl SetCookie {
     pub(crate) const fn applies_to_former(&self) -> bool {
         match self.kind {
             CookieKind::Id | CookieKind::VersionToken | CookieKind::RefreshToken => true,
-            CookieKind::Login | CookieKind::Anonymous | CookieKind::Guest => self.value.is_empty(),
+            CookieKind::Login | CookieKind::Anonymous | CookieKind::Guest | CookieKind::Device => {
+                self.value.is_empty()
+            }
             CookieKind::Repeats | CookieKind::Form(_) => false,
         }
     }
@@ -56,6 +58,10 @@ impl Reply {
 
     pub(super) fn delete(&mut self, kind: CookieKind) {
         self.set(kind, String::new(), None);
+    }
+
+    pub(super) fn cookie(&self, kind: &CookieKind) -> Option<&SetCookie> {
+        self.cookies.iter().find(|cookie| cookie.kind == *kind)
     }
 }
 
@@ -126,6 +132,12 @@ impl ClientSession {
                 reply.set(CookieKind::Guest, [id, version_token].join("."), None);
             }
             (Some(id), version_token) => {
+                // It would sign the previous user in again.
+                if spare.replaces_withheld(&working)
+                    && reply.cookie(&CookieKind::RefreshToken).is_none()
+                {
+                    reply.delete(CookieKind::RefreshToken);
+                }
                 let max_age = working.cookie_age(now);
                 reply.set(CookieKind::Id, id.clone(), max_age);
                 if let Some(version_token) = &version_token {
@@ -143,6 +155,12 @@ impl ClientSession {
                 reply.set(CookieKind::VersionToken, version_token, working.cookie_age(now));
             }
             (None, None) => {}
+        }
+        // Otherwise each request would look for it.
+        if self.guest.as_ref().is_some_and(|guest| !guest.exists())
+            && reply.cookie(&CookieKind::Guest).is_none()
+        {
+            reply.delete(CookieKind::Guest);
         }
         if has_form {
             spare.keep_form(&working, &mut reply);

@@ -21,9 +21,9 @@ use crate::session::{Session, form_key};
 
 /// The spare cookies of one request.
 pub(super) struct SpareCookies<'r> {
-    repository: &'r Arc<Repository>,
-    client: &'r Client,
-    sent: &'r SentCookies,
+    pub(super) repository: &'r Arc<Repository>,
+    pub(super) client: &'r Client,
+    pub(super) sent: &'r SentCookies,
 }
 
 impl Client {
@@ -80,6 +80,13 @@ impl<'r> SpareCookies<'r> {
             guest.exists() || guest.working().is_just_replaced()
         };
         (counts && !guest.is_signed_in()).then_some(guest)
+    }
+
+    /// For a signed-in user: the session that a request of another site has started beside theirs.
+    pub(super) async fn open_guest_beside(&self) -> Option<Session> {
+        let (id, version_token) = self.guest()?;
+        let guest = Session::open(self.repository, id, Some(version_token)).await;
+        (!guest.is_signed_in()).then_some(guest)
     }
 
     /// True if the session comes from one of these cookies.
@@ -152,6 +159,16 @@ impl<'r> SpareCookies<'r> {
             && !working.done.has_signed_out
     }
 
+    /// True if the handler has asked for a new id, which replaces a login that the request cannot see.
+    pub(super) fn replaces_withheld(&self, working: &WorkingCopy) -> bool {
+        working.plan.has_new_id && self.lacks_cookies()
+    }
+
+    /// True if `SameSite` has kept the browser from sending its session and its refresh token.
+    pub(super) fn lacks_cookies(&self) -> bool {
+        self.are_withheld() && !self.client.has_secret()
+    }
+
     /// Updates the spare cookies for a response that sets or deletes the session cookie.
     pub(super) fn follow(
         &self,
@@ -171,8 +188,12 @@ impl<'r> SpareCookies<'r> {
             // This response may be late, and must not replace the copy of a newer sign-in.
             if !is_from_spare {
                 reply.set(CookieKind::Login, [id_cookie, version_token].join("."), max_age);
+                self.name_device(working, max_age, reply);
             }
-        } else if has_signed_out || (self.login().is_some() && !self.sent.has_session_cookie()) {
+        } else if has_signed_out || self.replaces_withheld(working) {
+            reply.delete(CookieKind::Login);
+            self.forget_device(reply);
+        } else if self.login().is_some() && !self.sent.has_session_cookie() {
             reply.delete(CookieKind::Login);
         }
         if !is_signed_in
@@ -186,7 +207,7 @@ impl<'r> SpareCookies<'r> {
         } else if has_signed_out || self.sent.anonymous.is_some() {
             reply.delete(CookieKind::Anonymous);
         }
-        if has_signed_out || self.guest().is_some() {
+        if has_signed_out || self.guest().is_some() || self.replaces_withheld(working) {
             reply.delete(CookieKind::Guest);
         }
         if !is_from_spare {
@@ -200,6 +221,7 @@ impl<'r> SpareCookies<'r> {
             (CookieKind::Login, &self.sent.login),
             (CookieKind::Anonymous, &self.sent.anonymous),
             (CookieKind::Guest, &self.sent.guest),
+            (CookieKind::Device, &self.sent.device),
         ] {
             if sent.is_some() {
                 reply.delete(kind);

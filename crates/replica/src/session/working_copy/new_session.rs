@@ -53,9 +53,11 @@ pub(crate) struct NewSession {
     pub(crate) ack_level: Option<Ack>,
     /// The session that it replaces.
     pub(crate) old: Option<OldSession>,
+    /// The device whose cookies it replaces, although the request has come without them.
+    pub(crate) withheld_device: Option<SessionKey>,
     /// The session that the client has named and no node knows.
     pub(crate) unknown: Option<(SessionKey, Option<VersionToken>)>,
-    /// The keys of what the client has named and another request has replaced.
+    /// The keys of what the client has named and another request has replaced, or may have.
     pub(crate) replaced_keys: Vec<SessionKey>,
     /// True if its id would overwrite the id that a parallel sign-in gives the client.
     pub(crate) would_displace_login: bool,
@@ -134,9 +136,14 @@ impl WorkingCopy {
             ack_level: self.options.ack_level,
             old,
             unknown: self.found.unknown.as_deref().cloned(),
-            replaced_keys: self.replaced_keys(),
+            withheld_device: self.replaced_device(),
+            replaced_keys: self.replaced_keys().into_iter().chain(self.replaced_device()).collect(),
             would_displace_login: self.is_just_replaced(),
         }
+    }
+
+    fn replaced_device(&self) -> Option<SessionKey> {
+        self.found.withheld_device.filter(|_| self.plan.has_new_id)
     }
 
     /// A renewal stays on its device, and a sign-in begins a new one.
@@ -166,7 +173,8 @@ impl WorkingCopy {
         }
         // With these keys, a later request of the same client finds the new session.
         let session = self.found.key().or_else(|| self.found.replaced_id().map(SessionId::key));
-        let keys = session.into_iter().chain(self.refresh_cookie.key());
+        let keys =
+            session.into_iter().chain(self.refresh_cookie.key()).chain(self.replaced_device());
         let keys: Vec<u8> = keys.flat_map(|key| key.0).collect();
         if !keys.is_empty() {
             marks.push(Edit::SetRegister(AttributeName::from_static(MADE_FROM), keys.into()));
