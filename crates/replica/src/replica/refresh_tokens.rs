@@ -20,7 +20,7 @@ use crate::session::users::SessionHandle;
 
 impl Replica {
     /// Creates a refresh token for a user who has just authenticated. It and its successors are
-    /// valid for `lifetime`, at most 30 days. For browsers,
+    /// valid for `lifetime`, at most 30 days. For a client with a session,
     /// [`SignIn::remember`](crate::SignIn::remember) does all of this.
     ///
     /// See the example of [`refresh`](Self::refresh).

@@ -148,8 +148,8 @@ impl SignIn {
     }
 
     /// "Stay signed in on this device", for at most 30 days: when the session has expired or the
-    /// browser was closed, `SessionLayer` signs the visitor in again. The browser gets a cookie
-    /// with a [refresh token](crate::Replica::refresh). A sign-out ends it, on this device or on
+    /// browser was closed, `SessionLayer` signs the visitor in again. The client gets a
+    /// [refresh token](crate::Replica::refresh), in a cookie or in its session header. A sign-out ends it, on this device or on
     /// another one.
     ///
     /// See the example of [`SignIn`].

@@ -32,16 +32,23 @@ impl Cookies {
         Self(cookies)
     }
 
-    /// Reads `ID.TOKEN` from a custom header, as if both were cookies.
+    /// Reads `ID.TOKEN` or `ID.TOKEN;REFRESH` from a custom header, as if the parts were cookies.
     pub(super) fn of_header(
         headers: &HeaderMap,
         name: &HeaderName,
         section: &CookieSection,
     ) -> Self {
-        let parts = headers.get(name).and_then(|value| value.to_str().ok()?.split_once('.'));
-        let cookies = parts
-            .map(|(id, token)| format!("{}={id}; {}={token}", section.name, section.token_name));
-        Self(cookies.and_then(|text| HeaderValue::try_from(text).ok()).into_iter().collect())
+        let mut cookies = SmallVec::new();
+        let value = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let mut parts = value.split(';');
+        if let Some((id, token)) = parts.next().and_then(|session| session.split_once('.')) {
+            let mut text = format!("{}={id}; {}={token}", section.name, section.token_name);
+            if let Some(refresh_token) = parts.next() {
+                text += &format!("; {}={refresh_token}", section.refresh_token_name);
+            }
+            cookies.extend(HeaderValue::try_from(text));
+        }
+        Self(cookies)
     }
 
     /// The name and the value of each cookie, in the order of the browser.

@@ -131,6 +131,8 @@ pub(super) struct Settings {
     pub(super) on_error: Option<Arc<Render>>,
     /// Carries the session instead of cookies.
     pub(super) session_header: Option<HeaderName>,
+    /// True if a request without that header has its session in cookies.
+    pub(super) accepts_cookies: bool,
     pub(super) writer: CookieWriter,
     pub(super) former_writer: Option<CookieWriter>,
     /// The names of the cookies that only a logout reads.
@@ -147,6 +149,7 @@ impl Settings {
         Self {
             on_error: None,
             session_header: None,
+            accepts_cookies: true,
             writer: CookieWriter::new(replica.cookie()),
             former_writer: replica.cookie().former.as_deref().map(CookieWriter::new),
             dormant: replica.cookie().with_other_prefix(),
@@ -164,6 +167,7 @@ impl Settings {
         Ok(Self {
             on_error: self.on_error.clone(),
             session_header: self.session_header.clone(),
+            accepts_cookies: self.accepts_cookies,
             keeps_user: self.keeps_user,
             has_spare_cookies: self.has_spare_cookies,
             prolongs_always: self.prolongs_always,
@@ -368,19 +372,54 @@ impl SessionLayer {
     ///
     /// A response has the header whenever its value changes. The client sends the latest value with
     /// each request, until it gets an empty one. The value is a secret, like a password.
-    /// [`SignIn::remember`](crate::SignIn::remember) needs cookies; give such clients a
-    /// [refresh token](Replica::create_refresh_token) instead.
+    /// After [`SignIn::remember`](crate::SignIn::remember), it includes the refresh token.
     ///
     /// **CSRF:** browsers do not add this header automatically, and cookies are ignored. So other
     /// web sites cannot use the session, and handlers need no [`Csrf`](crate::Csrf). For the pages
-    /// of your application, use another layer with cookies: scripts cannot read those.
+    /// of your application, [use cookies](Self::session_header_or_cookies): scripts cannot read those.
     ///
     /// **Caches:** responses have this header in `Vary`, and the same `Cache-Control` as
     /// with cookies. But many shared caches ignore `Vary`, and do not treat an unknown header as
     /// sensitive. So never declare a response `public` that depends on the session.
     #[must_use]
     pub fn session_header(mut self, name: HeaderName) -> Self {
-        self.settings_mut().session_header = Some(name);
+        let settings = self.settings_mut();
+        settings.session_header = Some(name);
+        settings.accepts_cookies = false;
+        self
+    }
+
+    /// Serves browsers and apps with one router. A request with this header is treated as by
+    /// [`session_header`](Self::session_header), and its cookies are ignored. All others use cookies.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let replica = replica::Replica::local().await?;
+    /// # use axum::{Router, body::Body, http::{HeaderName, Request}, routing::post};
+    /// # use replica::{LoginSession, SessionLayer};
+    /// # async fn log_in(LoginSession(session): LoginSession) -> replica::Result<()> {
+    /// #     session.sign_in("ada")
+    /// # }
+    /// let header = HeaderName::from_static("x-session");
+    /// let layer = SessionLayer::new(&replica).session_header_or_cookies(header);
+    /// let app = Router::new().route("/login", post(log_in)).layer(layer);
+    ///
+    /// // In a test:
+    /// let mut phone = replica::testing::Browser::default();
+    /// let login = Request::post("/login").header("x-session", "").body(Body::empty())?;
+    /// assert!(phone.send(&app, login).await.headers().contains_key("x-session"));
+    /// assert!(phone.cookies.is_empty());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// An app sends the header with every request, empty until it has a session. Only such a request
+    /// gets the header back, so a script cannot read the session of its page.
+    #[must_use]
+    pub fn session_header_or_cookies(mut self, name: HeaderName) -> Self {
+        let settings = self.settings_mut();
+        settings.session_header = Some(name);
+        settings.accepts_cookies = true;
         self
     }
 

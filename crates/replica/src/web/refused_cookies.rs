@@ -2,9 +2,8 @@
 //! without any error.
 
 use super::head::{Head, text};
-use super::layer::Settings;
-use crate::config::SameSite;
-use crate::session::request::{CookieKind, Reply};
+use crate::config::{CookieSection, SameSite};
+use crate::session::request::Reply;
 
 /// Why the client of a request does not keep cookies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,16 +12,11 @@ pub(super) enum CookieRefusal {
     OtherDomain,
     /// A script or a frame of another site has sent the request.
     OtherSite,
-    /// The layer carries the session in a header, and reads no cookie.
-    SessionHeader,
 }
 
 impl CookieRefusal {
-    pub(super) fn of(head: &Head<'_>, settings: &Settings) -> Option<Self> {
-        let section = settings.replica.cookie();
-        if settings.session_header.is_some() {
-            Some(Self::SessionHeader)
-        } else if section.secure && head.is_plain_http() {
+    pub(super) fn of(head: &Head<'_>, section: &CookieSection) -> Option<Self> {
+        if section.secure && head.is_plain_http() {
             Some(Self::PlainHttp)
         } else if section.domain.as_ref().is_some_and(|domain| is_outside(head, domain)) {
             Some(Self::OtherDomain)
@@ -39,9 +33,6 @@ impl CookieRefusal {
             Self::PlainHttp | Self::OtherDomain => !reply.cookies.is_empty(),
             // Any site can embed a page that starts an anonymous session.
             Self::OtherSite => reply.has_signed_in,
-            Self::SessionHeader => reply.cookies.iter().any(|cookie| {
-                matches!(cookie.kind, CookieKind::RefreshToken) && !cookie.value.is_empty()
-            }),
         }
     }
 
@@ -58,10 +49,6 @@ impl CookieRefusal {
             Self::OtherSite => {
                 "a script or a frame of another site has signed a user in, and browsers will drop \
                  the cookie: serve both from one site, or set session.cookie.same_site = \"none\""
-            }
-            Self::SessionHeader => {
-                "SignIn::remember needs cookies, so a client with a session header will not stay \
-                 signed in: give that client a token from Replica::create_refresh_token"
             }
         }
     }

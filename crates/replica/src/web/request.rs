@@ -54,6 +54,7 @@ pub(super) struct RequestSession(Arc<Inner>);
 
 struct Inner {
     settings: Arc<Settings>,
+    carrier: Carrier,
     cookies: Cookies,
     cookie_refusal: Option<CookieRefusal>,
     accept: Option<HeaderValue>,
@@ -78,11 +79,21 @@ struct Inner {
     repeat: Mutex<Option<Box<SetCookie>>>,
 }
 
+impl Inner {
+    /// The header that carries the session of this request.
+    fn session_header(&self) -> Option<&HeaderName> {
+        self.settings.session_header.as_ref().filter(|_| self.carrier == Carrier::Header)
+    }
+}
+
 impl RequestSession {
     pub(super) fn new<B>(settings: &Arc<Settings>, request: &Request<B>) -> Self {
         let section = settings.replica.cookie();
         let headers = request.headers();
-        let cookies = match &settings.session_header {
+        let session_header = settings.session_header.as_ref();
+        let session_header =
+            session_header.filter(|name| !settings.accepts_cookies || headers.contains_key(*name));
+        let cookies = match session_header {
             Some(name) => Cookies::of_header(headers, name, section),
             None => Cookies::of(headers),
         };
@@ -92,14 +103,15 @@ impl RequestSession {
         let outer = request.extensions().get().map(|Self(outer)| Arc::downgrade(outer));
         Self(Arc::new(Inner {
             settings: settings.clone(),
+            carrier: if session_header.is_some() { Carrier::Header } else { Carrier::Cookies },
             cookies,
-            cookie_refusal: CookieRefusal::of(&head, settings),
+            cookie_refusal: CookieRefusal::of(&head, section),
             accept: head.accept.cloned(),
             is_browser: head.is_from_browser(),
             loads_page: head.fetch_destination.is_some_and(|it| it == "document"),
             initiator: head.initiator(),
             is_method_safe: request.method().is_safe(),
-            may_be_forged: settings.session_header.is_none() && head.may_be_forged(),
+            may_be_forged: session_header.is_none() && head.may_be_forged(),
             follows_redirects: head.follows_redirects(),
             grpc: grpc::content_type(&head),
             on_error: Mutex::new(on_error),
@@ -119,7 +131,7 @@ impl RequestSession {
         let outer = std::iter::successors(outer.upgrade(), |it| it.outer.upgrade()).find(|it| {
             Arc::ptr_eq(&it.settings.replica.repository.application, application)
                 && it.settings.replica.namespace_name() == settings.replica.namespace_name()
-                && it.settings.session_header == settings.session_header
+                && it.session_header() == self.0.session_header()
                 && it.cookies.values(name).eq(cookies.values(name))
         })?;
         if let Some(own) = on_error.lock().take() {
@@ -175,12 +187,11 @@ impl RequestSession {
     /// All that the request says about its session.
     fn client(&self) -> Box<Client> {
         let Inner { settings, cookies, initiator, is_method_safe, .. } = &*self.0;
-        let has_header = settings.session_header.is_some();
         let mut client = Box::new(Client {
             cookies: SentCookies::default(),
             former: None,
             dormant: None,
-            carrier: if has_header { Carrier::Header } else { Carrier::Cookies },
+            carrier: self.0.carrier,
             initiator: *initiator,
             is_browser: self.0.is_browser,
             loads_page: self.0.loads_page,
@@ -435,11 +446,13 @@ impl RequestSession {
 
     /// Tells caches that the response depends on the user.
     fn mark_as_personal(&self, reply: &Reply, headers: &mut HeaderMap) {
-        let varies_by = match &self.0.settings.session_header {
-            Some(name) => name.clone().into(),
-            None => const { HeaderValue::from_static("Cookie") },
-        };
-        headers.append(VARY, varies_by);
+        let Settings { session_header, accepts_cookies, .. } = &*self.0.settings;
+        if *accepts_cookies {
+            headers.append(VARY, const { HeaderValue::from_static("Cookie") });
+        }
+        if let Some(name) = session_header {
+            headers.append(VARY, name.clone().into());
+        }
         if reply.header.is_some() || !reply.cookies.is_empty() {
             headers.insert(CACHE_CONTROL, NO_STORE);
         } else {

@@ -29,6 +29,7 @@ mod model;
 mod namespaces;
 mod nodes;
 mod persistence;
+mod phones;
 mod plain_hyper;
 mod refused_cookies;
 mod remember;

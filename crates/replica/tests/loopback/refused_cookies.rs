@@ -1,13 +1,11 @@
 //! A cookie that its client will not keep is reported once, with the remedy.
 
 use axum::Router;
-use axum::http::HeaderName;
-use axum::routing::get;
+use replica::Replica;
 use replica::testing::Browser;
-use replica::{Replica, Session, SessionLayer, SignIn};
 
 use crate::log::Log;
-use crate::support::{CROSS_SITE, MONTH, SAME_ORIGIN, app, request, visited};
+use crate::support::{CROSS_SITE, SAME_ORIGIN, app, request};
 
 async fn log_in(app: &Router, headers: &[(&str, &str)]) {
     let answer = Browser::default().send(app, request("GET", "/login?user=ada", headers)).await;
@@ -49,19 +47,5 @@ async fn a_login_by_a_script_of_another_site_is_reported() {
     for _ in 0..2 {
         log_in(&app(&node), &script).await;
         assert_eq!(log.count("session.cookie.same_site"), 1);
-    }
-}
-
-#[tokio::test]
-async fn remember_is_reported_for_a_client_without_cookies() {
-    let node = Replica::local().await.unwrap();
-    let log = Log::start();
-    let remember =
-        async |session: Session| session.sign_in_with("ada", SignIn::new().remember(MONTH));
-    let for_pages = SessionLayer::new(&node);
-    let for_api = for_pages.clone().session_header(HeaderName::from_static("x-session"));
-    for (layer, warnings) in [(for_pages, 0), (for_api.clone(), 1), (for_api, 1)] {
-        visited(&Router::new().route("/", get(remember)).layer(layer), "/").await;
-        assert_eq!(log.count("create_refresh_token"), warnings);
     }
 }

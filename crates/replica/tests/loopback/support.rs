@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{Query, Request};
 use axum::handler::Handler;
 use axum::http::header::SET_COOKIE;
-use axum::http::{Response, StatusCode};
+use axum::http::{HeaderName, Response, StatusCode};
 use axum::routing::{any, get};
 use replica::testing::Browser;
 use replica::{
@@ -226,6 +226,25 @@ pub(crate) async fn visited(app: &Router, path: &str) -> Browser {
     let mut browser = Browser::default();
     browser.ok(app, path).await;
     browser
+}
+
+/// The header in which a [`Phone`] has its session.
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-session");
+
+/// An app that sends the latest value of its session header, and keeps no cookies.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Phone(pub(crate) String);
+
+impl Phone {
+    pub(crate) async fn get(&mut self, app: &Router, path: &str) -> Response<String> {
+        let call = request("GET", path, &[(HEADER.as_str(), &self.0)]);
+        let answer = Browser::default().send(app, call).await;
+        assert_eq!(set_cookies(&answer), 0, "{path}");
+        if let Some(value) = answer.headers().get(HEADER) {
+            value.to_str().unwrap().clone_into(&mut self.0);
+        }
+        answer
+    }
 }
 
 pub(crate) trait BrowserExt {

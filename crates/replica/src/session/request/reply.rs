@@ -1,6 +1,6 @@
 //! What the web layer gets back: all that the response must say about the session.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use protocol::AckReport;
 use session::{SessionId, SessionKey};
@@ -8,8 +8,9 @@ use session::{SessionId, SessionKey};
 use super::{Carrier, ClientSession, CookieKind};
 use crate::error::CommitError;
 use crate::session::refresh_cookie::CookieChange;
+use crate::session::refresh_token::RefreshToken;
 use crate::session::time::system_time;
-use crate::session::working_copy::ClientChanges;
+use crate::session::working_copy::{ClientChanges, WorkingCopy};
 
 /// The result of a request for its client.
 #[derive(Default)]
@@ -97,7 +98,7 @@ impl ClientSession {
         let mut working = self.session.working();
         working.note_answer(error.as_ref());
         let ClientChanges { id, version_token, refresh_token, has_form, report } =
-            working.take_changes(error.as_ref(), self.client.carrier, now);
+            working.take_changes(error.as_ref(), now);
         let mut reply = Reply {
             error,
             report,
@@ -105,6 +106,20 @@ impl ClientSession {
             has_signed_out: working.done.has_signed_out,
             ..Reply::default()
         };
+        let id = new_value(&id, SessionId::to_cookie);
+        // A new id always has a new version token.
+        let version_token =
+            new_value(&version_token, |(key, new)| repository.sign_with_side(*key, new, now));
+        if self.client.carrier == Carrier::Header {
+            // The response that has just replaced the id brings the next value.
+            let changes_refresh_token =
+                refresh_token != CookieChange::Keep && !working.is_just_replaced();
+            if id.is_some() || version_token.is_some() || changes_refresh_token {
+                reply.header =
+                    Some(self.header_value(&working, version_token.as_deref(), refresh_token));
+            }
+            return reply;
+        }
         match refresh_token {
             CookieChange::Keep => {}
             CookieChange::Set((refresh_token, expires)) => {
@@ -112,18 +127,6 @@ impl ClientSession {
                 reply.set(CookieKind::RefreshToken, refresh_token.secret(), max_age);
             }
             CookieChange::Delete => reply.delete(CookieKind::RefreshToken),
-        }
-        let id = new_value(&id, SessionId::to_cookie);
-        // A new id always has a new version token.
-        let version_token =
-            new_value(&version_token, |(key, new)| repository.sign_with_side(*key, new, now));
-        if self.client.carrier == Carrier::Header {
-            if id.is_some() || version_token.is_some() {
-                let version_token = version_token.unwrap_or_default();
-                let value = working.found.id().map(|id| [id.to_cookie(), version_token].join("."));
-                reply.header = Some(value.unwrap_or_default());
-            }
-            return reply;
         }
         reply.updates_former = self.client.updates_former(repository, reply.has_signed_out);
         let spare = self.client.spare_cookies(repository);
@@ -166,6 +169,29 @@ impl ClientSession {
             spare.keep_form(&working, &mut reply);
         }
         reply
+    }
+
+    /// `ID.TOKEN`, then `;REFRESH` if the client stays signed in. Empty without a session.
+    fn header_value(
+        &self,
+        working: &WorkingCopy,
+        new_version_token: Option<&str>,
+        refresh_token: CookieChange<(RefreshToken, SystemTime)>,
+    ) -> String {
+        let Some(id) = working.found.id() else { return String::new() };
+        let sent = &self.client.cookies;
+        let version_token =
+            new_version_token.or_else(|| sent.version_tokens.first().map(|it| &**it));
+        let session = [&id.to_cookie(), version_token.unwrap_or_default()].join(".");
+        let refresh_token = match refresh_token {
+            CookieChange::Keep => sent.refresh_tokens.first().cloned(),
+            CookieChange::Set((token, _)) => Some(token.secret()),
+            CookieChange::Delete => None,
+        };
+        match refresh_token {
+            Some(refresh_token) => format!("{session};{refresh_token}"),
+            None => session,
+        }
     }
 }
 

@@ -11,7 +11,6 @@ use super::WorkingCopy;
 use crate::error::CommitError;
 use crate::session::refresh_cookie::CookieChange;
 use crate::session::refresh_token::RefreshToken;
-use crate::session::request::Carrier;
 
 /// What changes in the client.
 #[derive(Default)]
@@ -48,17 +47,10 @@ impl WorkingCopy {
 
     /// Takes out what the response says; `error` is that of the last commit. A save before a failed
     /// commit stays valid, so the client must learn a new id even then.
-    pub(crate) fn take_changes(
-        &mut self,
-        error: Option<&CommitError>,
-        carrier: Carrier,
-        now: Time,
-    ) -> ClientChanges {
+    pub(crate) fn take_changes(&mut self, error: Option<&CommitError>, now: Time) -> ClientChanges {
         let refresh_token = match take(&mut self.refresh_cookie.change) {
             // The browser may have a refresh token that this request lacks.
-            CookieChange::Keep if self.done.has_signed_out && carrier == Carrier::Cookies => {
-                CookieChange::Delete
-            }
+            CookieChange::Keep if self.done.has_signed_out => CookieChange::Delete,
             change @ (CookieChange::Keep | CookieChange::Set(_) | CookieChange::Delete) => change,
         };
         let is_stale = take(&mut self.done.is_client_id_stale);

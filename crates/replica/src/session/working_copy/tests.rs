@@ -5,7 +5,6 @@ use session::AttributeValue;
 
 use super::*;
 use crate::session::refresh_cookie::CookieChange;
-use crate::session::request::Carrier;
 
 const WRITER: Incarnation = Incarnation(1);
 
@@ -285,7 +284,7 @@ fn reply_after_sign_in(error: Option<&CommitError>, plan: fn(&mut WorkingCopy)) 
     working.note_creation(&SessionAction::Keep, id.key(), id, header, stored().version);
     plan(&mut working);
     working.note_answer(error);
-    working.take_changes(error, Carrier::Cookies, Time(1))
+    working.take_changes(error, Time(1))
 }
 
 #[test]
@@ -305,6 +304,6 @@ fn a_failed_sign_out_still_deletes_the_cookies() {
 
 #[test]
 fn a_session_that_has_ended_elsewhere_leaves_the_cookies_alone() {
-    let reply = opened().take_changes(Some(&CommitError::Gone(None)), Carrier::Cookies, Time(1));
+    let reply = opened().take_changes(Some(&CommitError::Gone(None)), Time(1));
     assert_eq!((reply.id, reply.version_token), (CookieChange::Keep, CookieChange::Keep));
 }
