@@ -1,7 +1,7 @@
 //! A model of what users expect from the web layer. Browsers with several tabs take random steps on
 //! three nodes, while responses are lost or late and time passes (promises P3, P5, P12). Other sites
 //! post forms and have links, with `SameSite=Lax` or `Strict`. Pages pass a shared cache, and stay in a
-//! private one. Half of the runs have the default layer, and half `keep_user_across_sites`.
+//! private one. Each user also has a phone. Half of the runs have the default layer, and half `keep_user_across_sites`.
 //!
 //! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
 
@@ -13,7 +13,7 @@ use axum::extract::{Path, Request};
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
 use axum::http::{Response, StatusCode};
 use axum::middleware::map_request;
-use axum::routing::{get, post};
+use axum::routing::{any as any_method, get, post};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
@@ -24,7 +24,7 @@ use replica::{
 
 use crate::cluster::{Cluster, Members};
 use crate::support::{
-    BrowserExt as _, COUNT, CROSS_SITE, MONTH, SAME_ORIGIN, THEME, advance_clocks,
+    BrowserExt as _, COUNT, CROSS_SITE, HEADER, MONTH, Phone, SAME_ORIGIN, THEME, advance_clocks,
     follow_strict_link, log_out_on_old_node, request, set_cookies, streamed, user_of,
 };
 
@@ -72,6 +72,20 @@ enum Step {
         clicks: usize,
         delivery: Delivery,
     },
+    /// Two tabs sign in at once, on different nodes. The responses arrive in either order.
+    SignInTwice {
+        remember: bool,
+        is_reversed: bool,
+    },
+    /// An identity provider posts to a handler that signs in, or that stores its result and renews.
+    Callback {
+        signs_in: bool,
+    },
+    /// Another tab renews the session while a logout is on its way. The logout's response is lost.
+    SlowLogout {
+        renewals: usize,
+    },
+    Phone(PhoneStep),
     FailToSignIn {
         status: u16,
     },
@@ -119,6 +133,23 @@ enum Step {
     },
 }
 
+#[derive(Clone, Copy, Debug)]
+enum PhoneStep {
+    SignIn { remember: bool },
+    Look,
+    Renew,
+    SignOut,
+}
+
+const PHONE_STEPS: [PhoneStep; 6] = [
+    PhoneStep::SignIn { remember: false },
+    PhoneStep::SignIn { remember: true },
+    PhoneStep::Look,
+    PhoneStep::Look,
+    PhoneStep::Renew,
+    PhoneStep::SignOut,
+];
+
 fn step() -> impl Strategy<Value = Step> {
     use Delivery::{AtOnce, Late, Never};
     let delivery = || select(&[AtOnce, AtOnce, AtOnce, Late, Never][..]);
@@ -131,6 +162,11 @@ fn step() -> impl Strategy<Value = Step> {
         5 => (0..TABS, any::<bool>(), 1..3usize, delivery()).prop_map(
             |(tab, remember, clicks, delivery)| Step::SignIn { tab, remember, clicks, delivery }
         ),
+        2 => any::<(bool, bool)>()
+            .prop_map(|(remember, is_reversed)| Step::SignInTwice { remember, is_reversed }),
+        2 => any::<bool>().prop_map(|signs_in| Step::Callback { signs_in }),
+        2 => (1..4usize).prop_map(|renewals| Step::SlowLogout { renewals }),
+        4 => select(&PHONE_STEPS[..]).prop_map(Step::Phone),
         1 => select(&FAILURES[..]).prop_map(|status| Step::FailToSignIn { status }),
         4 => delivery().prop_map(Step::Renew),
         2 => any::<bool>().prop_map(|is_reversed| Step::RenewTwice { is_reversed }),
@@ -152,12 +188,14 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(Step::SlowRequest),
         3 => Just(Step::Deliver),
         1 => Just(Step::CloseBrowser),
+        // Sessions get old without expiring.
+        1 => Just(Step::Wait { seconds: 61 }),
         1 => select(&WAITS[..]).prop_map(|seconds| Step::Wait { seconds }),
     ]
 }
 
 fn layer(node: &Replica, keeps_user: bool) -> SessionLayer {
-    let layer = SessionLayer::new(node);
+    let layer = SessionLayer::new(node).session_header_or_cookies(HEADER);
     if keeps_user { layer.keep_user_across_sites() } else { layer }
 }
 
@@ -186,7 +224,19 @@ fn app(sessions: SessionLayer) -> Router {
     let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
     let link = async |session: Session, Path(code): Path<String>| session.set(THEME, code);
     let code = async |session: Session| session.get(THEME).map(Option::unwrap_or_default);
+    let plain_login = async |LoginSession(session),
+                             Path((user, remember)): Path<(String, bool)>| {
+        let options = if remember { SignIn::new().remember(MONTH) } else { SignIn::new() };
+        session.sign_in_with(&user, options)
+    };
+    let result = async |session: Session, Path(code): Path<String>| {
+        session.renew();
+        session.set(THEME, code)
+    };
     Router::new()
+        .route("/plain-login/{user}/{remember}", any_method(plain_login))
+        .route("/plain-logout", get(async |LoginSession(session)| session.sign_out()))
+        .route("/result/{code}", post(result))
         .route("/link/{code}", get(link))
         .route("/code", get(code))
         .route("/form", get(form).post(form))
@@ -224,6 +274,20 @@ struct SignedIn {
     idle_seconds: u64,
 }
 
+impl SignedIn {
+    const fn new(is_remembered: bool) -> Self {
+        Self { is_remembered, age_seconds: 0, idle_seconds: 0 }
+    }
+
+    /// Lets time pass. True if the sign-in may have ended by then.
+    const fn may_expire_in(&mut self, seconds: u64) -> bool {
+        self.age_seconds += seconds;
+        self.idle_seconds += seconds;
+        let has_expired = self.idle_seconds > 28 * MINUTE || self.age_seconds > 23 * HOUR;
+        self.age_seconds > 29 * DAY || (has_expired && !self.is_remembered)
+    }
+}
+
 /// A browser, and what its user expects.
 #[derive(Default)]
 struct Visitor {
@@ -246,6 +310,8 @@ struct Visitor {
     has_private_copy: bool,
     /// The copy of a proxy for all visitors. Like many, it ignores `Vary`.
     shared_copy: Rc<RefCell<Option<Response<String>>>>,
+    phone: Phone,
+    on_phone: Option<SignedIn>,
     history: Vec<String>,
 }
 
@@ -279,6 +345,12 @@ impl Visitor {
                     ensure(is_accepted, "a sign-in fails after a reload")?;
                 }
             }
+            Step::SignInTwice { remember, is_reversed } => {
+                return self.sign_in_twice(apps, remember, is_reversed).await;
+            }
+            Step::Callback { signs_in } => return self.call_back(apps, signs_in).await,
+            Step::SlowLogout { renewals } => return self.log_out_slowly(apps, renewals).await,
+            Step::Phone(step) => return self.use_phone(apps, step).await,
             Step::FailToSignIn { status } => {
                 self.open_form(app, 0).await?;
                 let path = self.form_path("login", 0, true, status);
@@ -349,6 +421,94 @@ impl Visitor {
             Step::Wait { seconds } => self.wait(seconds),
         }
         Ok(())
+    }
+
+    async fn sign_in_twice(
+        &mut self,
+        apps: [&Router; 2],
+        remember: bool,
+        is_reversed: bool,
+    ) -> Checked {
+        // Afterwards the browser has a session, unless it has missed cookies.
+        self.open_form(apps[0], 0).await?;
+        let path = format!("/plain-login/{}/{remember}", self.name);
+        let (mut one, mut two) = (self.browser.clone(), self.browser.clone());
+        let mut answers =
+            <[_; 2]>::from(tokio::join!(one.get(apps[0], &path), two.get(apps[1], &path)));
+        if is_reversed {
+            answers.reverse();
+        }
+        answers.iter().for_each(|answer| self.receive(answer));
+        ensure(answers.iter().all(|answer| answer.status() == 200), "a parallel sign-in failed")?;
+        self.note_sign_in(remember);
+        self.look(apps[0], Delivery::AtOnce).await
+    }
+
+    async fn call_back(&mut self, apps: [&Router; 2], signs_in: bool) -> Checked {
+        self.deliver();
+        let mut previous = self.signed_in.is_some().then(|| self.browser.clone());
+        let code = self.history.len().to_string();
+        let path = if signs_in {
+            format!("/plain-login/{}/false", self.name)
+        } else {
+            format!("/result/{code}")
+        };
+        let mut sent = self.browser.clone();
+        sent.cookies.retain(|name, _| name.ends_with("~device"));
+        let post = request("POST", &path, &[CROSS_SITE, ("sec-fetch-dest", "document")]);
+        self.receive(&sent.send(apps[0], post).await);
+        self.note_end();
+        if signs_in {
+            self.note_sign_in(false);
+        } else {
+            let answer = self.get(apps[1], "/code", Delivery::AtOnce).await;
+            ensure(*answer.body() == code, "the result of a callback was lost")?;
+        }
+        if let Some(previous) = &mut previous {
+            let user = previous.get(apps[1], "/user").await.into_body();
+            ensure(user.is_empty(), "a login outlives the callback that replaces it")?;
+        }
+        self.look(apps[1], Delivery::AtOnce).await
+    }
+
+    async fn log_out_slowly(&mut self, apps: [&Router; 2], renewals: usize) -> Checked {
+        self.look(apps[0], Delivery::AtOnce).await?;
+        if self.signed_in.is_none() {
+            return Ok(());
+        }
+        let mut slow = self.browser.clone();
+        for _ in 0..renewals {
+            self.get(apps[0], "/renew", Delivery::AtOnce).await;
+        }
+        ensure(slow.get(apps[1], "/plain-logout").await.status() == 200, "a slow logout failed")?;
+        self.note_end();
+        self.look(apps[0], Delivery::AtOnce).await
+    }
+
+    async fn use_phone(&mut self, apps: [&Router; 2], step: PhoneStep) -> Checked {
+        let path = match step {
+            PhoneStep::SignIn { remember } => {
+                self.on_phone = Some(SignedIn::new(remember));
+                &format!("/plain-login/{}/{remember}", self.name)
+            }
+            PhoneStep::Look => "/user",
+            PhoneStep::Renew => "/renew",
+            PhoneStep::SignOut => "/plain-logout",
+        };
+        let mut before = self.phone.clone();
+        ensure(self.phone.get(apps[0], path).await.status() == 200, "a call of the phone failed")?;
+        if matches!(step, PhoneStep::SignOut) {
+            self.on_phone = None;
+            let user = before.get(apps[1], "/user").await.into_body();
+            return ensure(
+                user.is_empty() && self.phone.0.is_empty(),
+                "a phone's logout is undone",
+            );
+        }
+        let Some(signed_in) = &mut self.on_phone else { return Ok(()) };
+        signed_in.idle_seconds = 0;
+        let user = self.phone.get(apps[1], "/user").await.into_body();
+        ensure(user == self.name, "a phone is signed out without a cause")
     }
 
     async fn renew_twice(&mut self, apps: [&Router; 2], is_reversed: bool) -> Checked {
@@ -524,11 +684,21 @@ impl Visitor {
         }
         self.tabs.iter_mut().for_each(|tab| tab.is_current = false);
         if delivery == Delivery::AtOnce {
-            self.signed_in = Some(SignedIn { is_remembered, age_seconds: 0, idle_seconds: 0 });
+            self.signed_in = Some(SignedIn::new(is_remembered));
             self.before_sign_in = before;
             self.has_missed_cookies = false;
         }
         true
+    }
+
+    /// The browser has the cookies of a sign-in that no slow request has crossed.
+    fn note_sign_in(&mut self, is_remembered: bool) {
+        self.signed_in = Some(SignedIn::new(is_remembered));
+        self.may_be_signed_in = true;
+        self.may_be_remembered |= is_remembered;
+        self.before_sign_in = None;
+        self.has_missed_cookies = false;
+        self.tabs.iter_mut().for_each(|tab| tab.is_current = false);
     }
 
     fn note_end(&mut self) {
@@ -553,7 +723,9 @@ impl Visitor {
         self.late.clear();
         self.before_sign_in = None;
         self.tabs = Default::default();
-        self.browser.cookies.retain(|name, _| name.ends_with("-refresh"));
+        self.browser
+            .cookies
+            .retain(|name, _| name.ends_with("-refresh") || name.ends_with("~device"));
         self.signed_in.take_if(|signed_in| !signed_in.is_remembered);
         self.may_be_signed_in &= self.may_be_remembered;
     }
@@ -561,12 +733,8 @@ impl Visitor {
     fn wait(&mut self, seconds: u64) {
         self.deliver();
         self.before_sign_in = None;
-        self.signed_in.take_if(|it| {
-            it.age_seconds += seconds;
-            it.idle_seconds += seconds;
-            let has_expired = it.idle_seconds > 28 * MINUTE || it.age_seconds > 23 * HOUR;
-            it.age_seconds > 29 * DAY || (has_expired && !it.is_remembered)
-        });
+        self.signed_in.take_if(|it| it.may_expire_in(seconds));
+        self.on_phone.take_if(|it| it.may_expire_in(seconds));
         if seconds > 30 * DAY || (seconds >= HOUR && !self.may_be_remembered) {
             self.note_end();
         }
@@ -585,7 +753,7 @@ fn forbids(answer: &Response<String>, directive: &str) -> bool {
 
 /// Returns the history of each visitor who was let down.
 async fn run(same_site: &str, keeps_user: bool, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
-    let settings = format!("session.cookie = {{ secure = false, same_site = '{same_site}' }}");
+    let settings = format!("session.cookie = {{ host_prefix = false, same_site = '{same_site}' }}");
     let cluster = Cluster::in_step(Members::Fixed, 3, &settings).await;
     let nodes = [1, 2, 3].map(|number| cluster.node(number).clone());
     let [first, second, third] = nodes.each_ref().map(|node| layer(node, keeps_user));
