@@ -4,9 +4,10 @@
 mod catch_up;
 mod trust;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use session::{HybridTime, Incarnation, SessionKey, Slot, Time};
+use session::{HybridTime, Incarnation, SessionKey, Slot, Time, VersionVector};
 
 use crate::limits::{EPOCHS_AHEAD_MAX, NEWCOMER_MS, NEWER_VIEW_REPORT_MS, RECONNECT_GRACE_MS};
 use crate::liveness::ClockState;
@@ -402,6 +403,27 @@ impl Cluster {
             move |incarnation: &Incarnation| !self.placement.is_owner(slot, *incarnation);
         let newcomers = self.placement.newcomers().iter().copied().filter(is_other);
         self.placement.owners(slot).chain(newcomers)
+    }
+
+    /// The reachable owner with the latest write in `version`, else the first one. An owner had all
+    /// that the client had seen before it wrote, so its answer is nearly always enough.
+    // Rules fetch-without-keeping (N3), owners-write (N2).
+    pub(crate) fn likeliest_owner(
+        &self,
+        key: SessionKey,
+        version: &VersionVector,
+        has_user_limit: bool,
+    ) -> Option<Incarnation> {
+        let owners = self.placement.owners(key.slot());
+        let mut reachable = owners.filter(|owner| self.is_reachable(*owner));
+        if has_user_limit {
+            // A sign-in would need the first owner (rule D9), and its answer saves a probe.
+            return reachable.next();
+        }
+        reachable.min_by_key(|owner| {
+            let writes = version.iter().filter(|(writer, _)| writer.process() == *owner);
+            Reverse(writes.map(|(_, time)| time).max())
+        })
     }
 
     /// The newcomers that a request without a token asks before it is told that there is no such

@@ -59,6 +59,15 @@ pub(crate) fn next_coordinator(
         was_heard_since(cluster, owner, since) && !cluster.owes_answer(owner)
     };
     let best = coordinator(cluster, options, commit, may_ask);
+    // The read of this request has asked only that owner. Another may have just stopped.
+    let asked = cluster.likeliest_owner(commit.key, &commit.context, options.user_limit.is_some());
+    if let Some(asked) = asked.filter(|it| answers(*it) && may_ask(*it))
+        && best != Some(cluster.local)
+        && !is_conditional(options, commit)
+        && !cluster.view.is_leaving(asked)
+    {
+        return Some(asked);
+    }
     let needs_no_probe = waits_for_first_owner(options, commit);
     if best.is_some_and(|best| needs_no_probe || best == cluster.local || answers(best)) {
         return best;

@@ -1,7 +1,5 @@
 //! Which nodes a read asks, and how long it waits for each.
 
-use std::cmp::Reverse;
-
 use session::{HybridTime, Incarnation, Time, VersionVector};
 
 use super::{PendingRead, ReadContext, ReadResult};
@@ -27,7 +25,8 @@ impl ReadContext<'_> {
         let is_first_round = !asks_all_owners && !needs_confirmation && read.request_copy.is_none();
         if is_first_round
             && !self.cluster.owns(read.key)
-            && let Some(owner) = self.likeliest_owner(read)
+            && let Some(owner) =
+                self.cluster.likeliest_owner(read.key, &read.required, self.has_user_limit)
         {
             return vec![owner];
         }
@@ -48,22 +47,6 @@ impl ReadContext<'_> {
             .collect::<Vec<Incarnation>>();
         fetch_targets.extend(earlier_owners);
         fetch_targets
-    }
-
-    /// The reachable owner with the latest write in the token, else the first one. An owner had all
-    /// that the client had seen before it wrote, so its answer is nearly always enough.
-    // Rule fetch-without-keeping (N3).
-    fn likeliest_owner(&self, read: &PendingRead) -> Option<Incarnation> {
-        let owners = self.cluster.placement.owners(read.key.slot());
-        let mut reachable = owners.filter(|owner| self.cluster.is_reachable(*owner));
-        if self.has_user_limit {
-            // A sign-in would need the first owner (rule D9), and its answer saves a probe.
-            return reachable.next();
-        }
-        reachable.min_by_key(|owner| {
-            let writes = read.required.iter().filter(|(writer, _)| writer.process() == *owner);
-            Reverse(writes.map(|(_, time)| time).max())
-        })
     }
 
     /// Tells whether a read must wait for the writers of missing changes. A writer that has not
