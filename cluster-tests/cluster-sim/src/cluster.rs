@@ -72,9 +72,9 @@ impl fmt::Display for Mode {
 /// Why a running node misses the writes of the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
-    /// Two sides serve, and neither outnumbers the other.
+    /// Two sides may serve, at once or in turn.
     Halves,
-    /// The node pauses, or is cut off from a larger side.
+    /// The node pauses, or is cut off from the side with the quorum.
     Minority,
 }
 

@@ -16,6 +16,7 @@
 //! stories            faults that the crowd lives through
 //! crowd              browsers behind a balancer that reaches all sides of a split
 //! withdrawals        checks which nodes leave that balancer
+//! downtime           measures for how long no node is in a balancer
 //! users              sessions that are checked after the faults
 //! choices            the times, nodes and variants that a seed chooses
 //! excuses            known exceptions to a promise, which a campaign counts
@@ -36,6 +37,7 @@ mod cluster;
 mod costs;
 mod crowd;
 mod deployments;
+mod downtime;
 mod excuses;
 mod key_races;
 mod key_storm;

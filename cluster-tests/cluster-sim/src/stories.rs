@@ -88,6 +88,39 @@ pub(crate) fn rolling_deploy(cluster: &Cluster, routing: Routing) -> Result<Repo
     })
 }
 
+/// DNS lists the new machines while they boot.
+pub(crate) fn three_become_seven(cluster: &Cluster) -> Result<Report> {
+    cluster.name_server.lock().stale_for = LONG;
+    form(cluster, 3)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        (3..7).for_each(|node| cluster.name_server.lock().handle_end(cluster.address(node).ip()));
+        sleep(40 * SECOND);
+        (3..7).try_for_each(|node| cluster.start(node))
+    })
+}
+
+/// Four machines lose power, one every 15 s, and stay in DNS for a minute.
+pub(crate) fn six_become_two(cluster: &Cluster) -> Result<Report> {
+    cluster.name_server.lock().stale_for = 60 * SECOND;
+    let nodes = form(cluster, 6)?;
+    with_crowd(cluster, TRAFFIC, |_| {
+        for &node in &nodes[2..] {
+            cluster.end(&[node], End::PowerLoss)?;
+            sleep(15 * SECOND);
+        }
+        sleep(LONG);
+        Ok(())
+    })
+}
+
+/// One of two machines loses power, stays in DNS, and boots again when the other has given it up.
+pub(crate) fn one_of_two_crashes(cluster: &Cluster, is_oldest: bool) -> Result<Report> {
+    cluster.name_server.lock().stale_for = LONG;
+    form(cluster, 2)?;
+    let node = if is_oldest { oldest(cluster)? } else { 1 - oldest(cluster)? };
+    crash_and_boot(cluster, node, TRAFFIC.routing)
+}
+
 pub(crate) fn five_become_two(cluster: &Cluster) -> Result<Report> {
     let nodes = form(cluster, 5)?;
     with_crowd(cluster, TRAFFIC, |_| {
@@ -118,7 +151,10 @@ pub(crate) fn crash_and_return(
     count: usize,
     routing: Routing,
 ) -> Result<Report> {
-    let node = form_behind(cluster, count, routing)?[0];
+    crash_and_boot(cluster, form_behind(cluster, count, routing)?[0], routing)
+}
+
+fn crash_and_boot(cluster: &Cluster, node: usize, routing: Routing) -> Result<Report> {
     with_crowd(cluster, Traffic { routing, ..TRAFFIC }, |_| {
         cluster.end(&[node], End::PowerLoss)?;
         sleep(LONG);
@@ -195,8 +231,7 @@ pub(crate) fn cut_off(
     length: Duration,
 ) -> Result<Report> {
     with_crowd(cluster, traffic, |_| {
-        let is_half = 2 * side.len() == cluster.running().len();
-        cluster.note_isolation(if is_half { Isolation::Halves } else { Isolation::Minority });
+        cluster.note_isolation(Isolation::Minority);
         cluster.partition(side);
         sleep(length);
         Ok(())

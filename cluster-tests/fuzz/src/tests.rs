@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use protocol::wire::WIRE_VERSION;
+use protocol::wire::WIRE_VERSION_MIN;
 
 use crate::corpus::{self, Inputs, WIRE_TARGETS};
 
@@ -33,7 +33,7 @@ fn count_valid(target: &str, run: fn(&[u8]) -> bool, inputs: &Inputs) -> usize {
     let mut valid = 0;
     for (name, bytes) in inputs {
         println!("{name}");
-        let is_current = !WIRE_TARGETS.contains(&target) || bytes.starts_with(&[WIRE_VERSION]);
+        let is_current = !WIRE_TARGETS.contains(&target) || bytes.starts_with(&[WIRE_VERSION_MIN]);
         if run(bytes) && is_current {
             valid += 1;
         }

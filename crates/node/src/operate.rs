@@ -226,6 +226,13 @@ fn status_text(status: &Value) -> String {
             text(&status["bytes"])
         ),
     ];
+    if let [first, ..] = items(&status["quorum"]) {
+        let members = comma_list(&status["quorum"]);
+        lines.push(format!("quorum    of {members} ({} breaks a tie)", text(first)));
+    }
+    if let Value::String(notice) = &status["quorum_notice"] {
+        lines.push(format!("note      {notice}"));
+    }
     if let Value::String(pending) = &status["pending_replication"] {
         lines.push(format!("pending   {pending}"));
     }

@@ -30,9 +30,9 @@ pub(crate) const FIRST_JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// own limit, `replication.ack_timeout`. For a forwarded commit, this timeout covers both waits.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a host gets to say that the port of a silent peer is closed. The probe looks for that
-/// answer after 250 ms. While commits wait for the peer, the next check follows.
-pub(crate) const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(400);
+/// How long a host gets to say that the port of a silent peer is closed. Linux answers once a second,
+/// and the probe looks for that answer every 250 ms. While the peer matters, the next check follows.
+pub(crate) const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(1_300);
 
 /// A request counts as a use of its session each time that it has run for this long. The handler
 /// has had time to call [`Session::do_not_prolong`](crate::Session::do_not_prolong).

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::driver::END_ORIGIN;
 use crate::cluster::membership_task::MembershipHandle;
+use crate::config::WithoutMajority;
 use crate::persistence::RestoreStatus;
 use crate::replica::{Replica, Shared};
 pub use audit::Change;
@@ -134,17 +135,11 @@ impl Replica {
                 self.check_room_for(copies)?;
                 self.decide(MembershipCommand::Resize { copies }).await
             }
-            Request::Remove { name, accept_loss } => {
-                let view = self.shared.driver.peers.cluster().view.clone();
-                let member = view.members.iter().find(|member| member.name.0 == name);
-                let incarnation = member.and_then(|member| member.incarnation);
-                let incarnation = incarnation.ok_or_else(|| format!("{name} is not a member"))?;
-                self.decide(MembershipCommand::Remove { incarnation, accept_loss }).await
-            }
+            Request::Remove { name, accept_loss } => self.remove_member(&name, accept_loss).await,
             Request::Forget { address } => {
-                Ok(json!({ "forgotten": self.membership()?.forget(address).await? }))
+                Ok(json!({ "forgotten": self.forget_node(address).await? }))
             }
-            Request::Recover => Ok(json!({ "members": self.membership()?.recover().await? })),
+            Request::Recover => Ok(json!({ "members": self.recover().await? })),
             Request::Restore => Ok(json!(self.restore_without_missing_logs().await?)),
         }
     }
@@ -167,6 +162,66 @@ impl Replica {
             }
         };
         Ok(RestoreStatus::of(&waiting, driver.clock.cluster_time()))
+    }
+
+    /// A fixed member stays in the view, and only ceases to count for a quorum.
+    // Rule regain-quorum (G16).
+    async fn remove_member(&self, name: &str, accept_loss: bool) -> Answer {
+        let driver = &self.shared.driver;
+        let view = driver.peers.cluster().view.clone();
+        let member = view.members.iter().find(|member| member.name.0 == name);
+        let member = member.ok_or_else(|| format!("{name} is not a member"))?;
+        if let Some(incarnation) = member.incarnation.filter(|_| !view.is_fixed()) {
+            return self.decide(MembershipCommand::Remove { incarnation, accept_loss }).await;
+        }
+        self.check_fixed_may_shrink()?;
+        if self.reached_names().contains(&member.name.to_string()) {
+            return Err(format!("{name} is a fixed member, and still answers; stop it first"));
+        }
+        driver.note_gone(member.name.clone());
+        Ok(json!({ "epoch": null }))
+    }
+
+    /// Returns false if this node did not miss a node at that address.
+    async fn forget_node(&self, address: String) -> Result<bool, String> {
+        let driver = &self.shared.driver;
+        let membership = self.membership()?;
+        let mut listed = driver.fencing().silent().to_vec();
+        listed.retain(|member| member.address == address);
+        let is_listed = !listed.is_empty();
+        listed.into_iter().for_each(|member| driver.note_gone(member.name));
+        Ok(membership.forget(address).await? || is_listed)
+    }
+
+    /// Returns the names of the members that go on.
+    async fn recover(&self) -> Result<Vec<String>, String> {
+        if let Some(membership) = &self.shared.membership {
+            return membership.recover().await;
+        }
+        self.check_fixed_may_shrink()?;
+        self.shared.driver.note_others_gone();
+        Ok(self.reached_names())
+    }
+
+    fn check_fixed_may_shrink(&self) -> Result<(), String> {
+        if self.shared.config.cluster().without_majority == WithoutMajority::Refuse {
+            let reason = "fixed members with cluster.without_majority = \"refuse\" need a majority \
+                          of cluster.members; start the missing ones";
+            return Err(reason.to_owned());
+        }
+        Ok(())
+    }
+
+    /// The members that answer, and this one.
+    fn reached_names(&self) -> Vec<String> {
+        let peers = &self.shared.driver.peers;
+        let cluster = peers.cluster();
+        let reached = cluster.reached_members(peers.own_incarnation(&cluster.view));
+        reached
+            .into_iter()
+            .filter_map(|it| cluster.view.name_of(it))
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Fails if a member would run short of memory with this number of copies.

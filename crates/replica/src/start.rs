@@ -12,7 +12,8 @@ use tokio::sync::{mpsc, watch};
 use transport::{Endpoint, EndpointConfig, Identity, NodeName, PeerAddress, RevocationPaths};
 
 use crate::cluster::clock::{Clock, ClockRecord};
-use crate::cluster::driver::{Driver, millis};
+use crate::cluster::driver::{Driver, Loaded, millis};
+use crate::cluster::list_file::ListFile;
 use crate::cluster::membership_task::{EVENTS_MAX, MembershipHandle};
 use crate::cluster::peers::{PeerDirectory, hash_of, member_name};
 use crate::cluster::tasks;
@@ -125,6 +126,12 @@ impl Replica {
         if let Some(path) = &clock_path {
             ClockRecord::resume(path, &clock).await;
         }
+        let list_path =
+            folder.as_ref().and_then(Folder::members_path).filter(|_| !cluster.is_fixed());
+        let saved_list = match &list_path {
+            Some(path) => ListFile::read(path).await.map(|file| (file.writer, file.state)),
+            None => None,
+        };
         let name = identity.name().clone();
         let peers = peers(&config, &name, &clock)?;
         let options = options(&config, &name, peers.hello().incarnation)?;
@@ -137,7 +144,11 @@ impl Replica {
         let (endpoint, events) = started.map_err(|error| machine::start_error(&config, error))?;
         let (membership_events, received) =
             (!cluster.is_fixed()).then(|| mpsc::channel(EVENTS_MAX)).unzip();
-        let loaded = log.as_ref().map(|log| log.control.clone()).zip(shards);
+        let loaded = log.as_ref().zip(shards).map(|(log, shards)| Loaded {
+            log: log.control.clone(),
+            shards,
+            list: log.control.last_list(saved_list),
+        });
         let driver = Arc::new(Driver::new(
             options,
             peers,
@@ -156,6 +167,10 @@ impl Replica {
             let driver = driver.clone();
             let task = async move { ClockRecord::maintain(path, &driver.clock).await };
             tasks.spawn(fatal.on_panic(task));
+        }
+        if let Some(path) = list_path {
+            let start = driver.peers.hello().incarnation.0;
+            tasks.spawn(fatal.on_panic(ListFile::maintain(path, start, driver.member_lists())));
         }
         let membership = received.map(|received| {
             let local = local_node(&config, host.as_ref(), &name, &driver, foreign_log_expires);

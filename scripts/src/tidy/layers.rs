@@ -11,9 +11,9 @@ const CRATES: [Layers; 3] = [
     (
         "crates/internal/protocol/src/",
         "limits counters violation ack range session_events wire_version retry_budget codec numbers \
-         membership liveness options profile persistence store cluster unavailable event message \
+         membership member_list liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends touches outbox reporter unsynced commit repair handoff memory \
-         capacity read node withdrawal",
+         capacity read node fencing",
     ),
     (
         "crates/internal/keyspace/src/",

@@ -39,7 +39,7 @@ const MACHINES: &str = "Machines";
 const CUT_OFF: &str = "One of three is cut off";
 const TWO_NODES: &str = "Two nodes";
 
-pub(super) const ROWS: [Row; 19] = [
+pub(super) const ROWS: [Row; 22] = [
     Row {
         name: "deploy",
         group: ROUTINE,
@@ -51,6 +51,12 @@ pub(super) const ROWS: [Row; 19] = [
         group: ROUTINE,
         title: "the same behind an ALB",
         tell: |cluster| free_of_cost(stories::rolling_deploy(cluster, Routing::Alb)?),
+    },
+    Row {
+        name: "scale-out",
+        group: ROUTINE,
+        title: "three nodes become seven, which boot for 40 s",
+        tell: |cluster| free_of_cost(stories::three_become_seven(cluster)?),
     },
     Row {
         name: "scale-in",
@@ -81,6 +87,12 @@ pub(super) const ROWS: [Row; 19] = [
         group: MACHINES,
         title: "two of three crash and stay down",
         tell: |cluster| stories::two_of_three_vanish(cluster, Duration::ZERO, LONG),
+    },
+    Row {
+        name: "dwindle",
+        group: MACHINES,
+        title: "four of six crash, one every 15 s",
+        tell: stories::six_become_two,
     },
     Row {
         name: "stalls",
@@ -133,8 +145,14 @@ pub(super) const ROWS: [Row; 19] = [
     Row {
         name: "two-crash",
         group: TWO_NODES,
-        title: "one crashes",
-        tell: |cluster| stories::crash_and_return(cluster, 2, Routing::Healthy),
+        title: "the newer one crashes, and stays in the seeds",
+        tell: |cluster| stories::one_of_two_crashes(cluster, false),
+    },
+    Row {
+        name: "two-first-crash",
+        group: TWO_NODES,
+        title: "the same with the one that decides",
+        tell: |cluster| stories::one_of_two_crashes(cluster, true),
     },
     Row {
         name: "two-cut",

@@ -24,6 +24,11 @@ const LONG_HEADER: u8 = 0x80;
 /// Where nodes listen.
 const PORT: u16 = 7001;
 
+/// Linux tells each other host once in this time that a port is closed (`icmp_ratelimit`). It saves
+/// up to [`REFUSALS_AT_ONCE`] of these answers, and does not ration them on loopback.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
+const REFUSALS_AT_ONCE: u32 = 6;
+
 /// How the addresses of most runs begin.
 pub(crate) const LOOPBACK: [u8; 2] = [127, 1];
 
@@ -73,6 +78,8 @@ struct State {
     busy_until: BTreeMap<(usize, usize), Duration>,
     /// The hosts that are on. If the socket is gone, the port is closed.
     hosts: BTreeMap<SocketAddr, Weak<Socket>>,
+    /// For each direction: until when the receiver has spent its answers about closed ports.
+    refusals_spent_until: BTreeMap<(usize, usize), Duration>,
     node_of_machine: BTreeMap<&'static str, usize>,
     /// For nodes behind NAT: the port from which the connections that they open seem to come.
     nat_ports: BTreeMap<usize, u16>,
@@ -118,6 +125,7 @@ impl Network {
             more_delay: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             hosts: BTreeMap::new(),
+            refusals_spent_until: BTreeMap::new(),
             node_of_machine: BTreeMap::new(),
             nat_ports: BTreeMap::new(),
             in_flight: BTreeMap::new(),
@@ -250,13 +258,9 @@ impl simulation::Network for Network {
     }
 
     fn refuses(&self, address: SocketAddr) -> bool {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         let from = state.node_of_machine[own_machine().name()];
-        let to = node_at(address);
-        let is_cut = state.is_cut((from, to)) || state.is_cut((to, from));
-        let is_on = state.hosts.keys().any(|host| host.ip() == address.ip());
-        let is_open = state.hosts.get(&address).is_some_and(|socket| socket.strong_count() > 0);
-        !is_cut && is_on && !is_open
+        state.refuses(from, address)
     }
 }
 
@@ -277,6 +281,26 @@ impl State {
         self.offline_until.get(&node).is_some_and(|until| now() < *until)
     }
 
+    /// True if the host answers a datagram of the node `from` with "port closed".
+    fn refuses(&mut self, from: usize, address: SocketAddr) -> bool {
+        let to = node_at(address);
+        let is_open = self.hosts.get(&address).is_some_and(|socket| socket.strong_count() > 0);
+        if is_open || self.is_cut((from, to)) || self.is_cut((to, from)) {
+            return false;
+        }
+        let is_on = self.hosts.keys().any(|host| host.ip() == address.ip());
+        if !is_on || address.ip().is_loopback() {
+            return is_on;
+        }
+        let spent_until = self.refusals_spent_until.entry((from, to)).or_default();
+        let with_answer = now().max(*spent_until) + REFUSAL_INTERVAL;
+        let has_answer = with_answer <= now() + REFUSALS_AT_ONCE * REFUSAL_INTERVAL;
+        if has_answer {
+            *spent_until = with_answer;
+        }
+        has_answer
+    }
+
     fn translate_ports(&self, Datagram { from, to, .. }: &mut Datagram) {
         if self.nat_ports.get(&node_at(*to)) == Some(&to.port()) {
             to.set_port(PORT);
@@ -291,6 +315,11 @@ impl State {
         let bytes = datagram.bytes.len() + HEADER_BYTES;
         (now(), direction, bytes).hash(&mut self.fingerprint);
         self.bytes += bytes as u64;
+
+        // The socket of an endpoint does not see the answer, but uses it up.
+        if !datagram.to.ip().is_loopback() {
+            self.refuses(direction.0, datagram.to);
+        }
 
         let link = if direction.0 == direction.1 { Link::LAN } else { self.link };
         if bytes > link.mtu {

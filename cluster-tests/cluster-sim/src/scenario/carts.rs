@@ -1,6 +1,6 @@
 //! Visitors of an application on the Redis port fill their carts on all nodes. Each click reads the
 //! cart and writes it back, so one stale read loses confirmed items.
-// Tests rules ack-level (C1), confirm-with-witness (C3), withdraw-when-outnumbered (G14).
+// Tests rules ack-level (C1), confirm-with-witness (C3), serve-with-quorum (G14).
 
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use test_support::addresses::Nodes as _;
 use test_support::program::node_name;
 use test_support::wait::{IsOver, in_background, wait_for_within};
 
+use super::majority::REFUSES_WITHIN;
 use crate::choices::{SECOND, in_turn, one_of, shuffled, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, Mode, RETURN_WITHIN};
 use crate::network::{Link, both_ways};
@@ -52,6 +53,32 @@ pub(super) fn lost_links(cluster: &Cluster) -> Result<()> {
             if cluster.mode == Mode::PrimaryBackup {
                 await_sent_writes(cluster)?;
             }
+        }
+        Ok(())
+    })?;
+    tracing::info!("{} clicks fail", failed.len());
+    Ok(())
+}
+
+/// Two nodes, or two and two, are cut apart. One half goes on.
+pub(super) fn halves(cluster: &Cluster) -> Result<()> {
+    let count = in_turn(cluster, &[2, 4, 4]);
+    if cluster.mode == Mode::PrimaryBackup {
+        // Each half has every key.
+        cluster.set("replication.backups", count / 2);
+    }
+    let nodes = form(cluster, count)?;
+    let failed = fill_carts(cluster, &nodes, || {
+        for length in [up_to(5 * SECOND), 5 * SECOND + up_to(2 * RETURN_WITHIN), up_to(SECOND)] {
+            cluster.partition(&shuffled(0..count)[..count / 2]);
+            sleep(length);
+            let ready = nodes.iter().filter(|node| cluster.is_ready(**node)).count();
+            let has_settled = length > REFUSES_WITHIN;
+            ensure!(!has_settled || ready == count / 2, "{:?}", cluster.healths());
+            cluster.partition(&[]);
+            sleep(SECOND);
+            cluster.await_health(HEALS_WITHIN)?;
+            await_sent_writes(cluster)?;
         }
         Ok(())
     })?;
@@ -125,6 +152,8 @@ pub(super) fn last_two_stall(cluster: &Cluster) -> Result<()> {
 /// The machines of two killed processes say that their ports are closed, so the third node goes on.
 /// It also does while their successors wait to join.
 pub(super) fn two_killed(cluster: &Cluster) -> Result<()> {
+    // Between hosts, Linux rations these answers.
+    cluster.listen_on_all_addresses();
     if cluster.mode == Mode::PrimaryBackup {
         cluster.set("replication.backups", 2);
     } else if in_turn(cluster, &[false, true]) {

@@ -10,6 +10,7 @@ use test_support::wait::{IsOver, in_background};
 use crate::choices::{SECOND, up_to};
 use crate::cluster::{Cluster, End, HEALS_WITHIN, RETURN_WITHIN};
 use crate::network::Link;
+use crate::stories;
 
 const KEYS: u8 = 16;
 
@@ -144,8 +145,9 @@ pub(super) fn suspected_owner(cluster: &Cluster) -> Result<()> {
 pub(super) fn delete_during_cut(cluster: &Cluster) -> Result<()> {
     cluster.form(2)?;
     set(cluster, 0, 0, 1, Condition::Always)?;
+    let deciding = stories::oldest(cluster)?;
     cluster.partition(&[0]);
-    ensure!(delete(cluster, cluster.any_running(), 0)?, "the key is missing");
+    ensure!(delete(cluster, deciding, 0)?, "the key is missing");
     sleep(90 * SECOND);
     cluster.partition(&[]);
     cluster.await_health(HEALS_WITHIN)?;
@@ -153,12 +155,14 @@ pub(super) fn delete_during_cut(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Both sides serve, and miss each other's writes until the network is repaired.
+/// With `cluster.withdraw_when_split = false`, both sides serve, and miss each other's writes until
+/// the network is repaired.
 pub(super) fn split_brain(cluster: &Cluster) -> Result<()> {
     const DELETED: u8 = 2;
     fn read_all(cluster: &Cluster, node: usize) -> Result<Vec<Option<u8>>> {
         (0..=DELETED).map(|name| get(cluster, node, name)).collect()
     }
+    cluster.set("cluster.withdraw_when_split", false);
     cluster.form(2)?;
     set(cluster, 0, DELETED, 1, Condition::Always)?;
     cluster.partition(&[0]);

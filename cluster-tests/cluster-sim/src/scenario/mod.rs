@@ -12,6 +12,7 @@ mod datagrams;
 mod devices;
 mod disks;
 mod everybody;
+mod histories;
 mod keys;
 mod limiters;
 mod majority;
@@ -24,6 +25,7 @@ mod outnumbered;
 mod own_writes;
 mod pauses;
 mod pipelines;
+mod quorum;
 mod replacements;
 mod required_acks;
 mod restores;
@@ -67,6 +69,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::drawn("storm", storm::run),
     Scenario::drawn("misconfigurations", misconfigurations::run),
     Scenario::drawn("deployments", deployments::run),
+    Scenario::drawn("deployments-port", histories::run),
     Scenario::scripted("calm", under_load::calm),
     Scenario::scripted("bad-links", under_load::bad_links),
     Scenario::scripted("one-way", under_load::one_way),
@@ -277,6 +280,24 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::scripted("keys-wait-in-bulk", pauses::many_waiting_reads),
     Scenario::drawn("keys-cut", keys::delete_during_cut),
     Scenario::drawn("keys-split", keys::split_brain),
+    Scenario::scripted("quorum-grow", quorum::three_grow_to_seven),
+    Scenario::scripted("quorum-grow-walled", quorum::growth_behind_a_firewall),
+    Scenario::scripted("quorum-shrink", quorum::four_of_seven_stop),
+    Scenario::scripted("quorum-last-restarts", quorum::the_last_of_three_restarts),
+    Scenario::scripted("quorum-cut-restarts", quorum::a_cut_off_node_restarts),
+    Scenario::scripted("quorum-all-restart", quorum::three_of_seven_restart),
+    Scenario::scripted("quorum-dwindles", quorum::six_become_two),
+    Scenario::scripted("quorum-old-seeds", quorum::replaced_with_the_old_seeds),
+    Scenario::scripted("quorum-all-replaced", quorum::all_are_replaced_at_once),
+    Scenario::scripted("quorum-deploy-two", quorum::deploy_of_two),
+    Scenario::scripted("quorum-killed", quorum::killed_and_switched_off),
+    Scenario::scripted("quorum-ready-only", quorum::ready_only_dns_drops_two),
+    Scenario::scripted("quorum-dns-drops", quorum::dns_drops_seven_of_ten),
+    Scenario::scripted("quorum-all-apart", quorum::ready_only_dns_and_all_apart),
+    Scenario::scripted("quorum-seeds-cut", quorum::the_seeds_are_cut_off),
+    Scenario::scripted("quorum-replaced-in-cut", quorum::replaced_behind_a_cut),
+    Scenario::scripted("quorum-late-port", quorum::a_late_port),
+    Scenario::drawn("keys-halves", carts::halves),
 ];
 
 pub(crate) fn named(name: &str) -> Scenario {

@@ -1,8 +1,9 @@
 //! Two of three nodes with a Redis port fall silent. The third withdraws, and returns without an
 //! operator. For other absences it stays.
-// Tests rule withdraw-when-outnumbered (G14).
+// Tests rule serve-with-quorum (G14).
 
 use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use test_support::wait::wait_for_within;
@@ -18,31 +19,30 @@ use crate::withdrawals::WITHDRAWN;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Remedy {
     Restart,
-    Replacement,
     SeedsDropThem,
 }
 
 pub(super) fn returns(cluster: &Cluster) -> Result<()> {
-    let remedy = in_turn(cluster, &[Remedy::Restart, Remedy::Replacement, Remedy::SeedsDropThem]);
-    if remedy != Remedy::SeedsDropThem {
-        cluster.name_server.lock().stale_for = 100 * RETURN_WITHIN;
-    }
+    let remedy = in_turn(cluster, &[Remedy::Restart, Remedy::SeedsDropThem]);
+    cluster.name_server.lock().stale_for = 100 * RETURN_WITHIN;
     let (survivor, others) = form_with_key(cluster)?;
     cluster.end(&others, End::PowerLoss)?;
     sleep(REFUSES_WITHIN);
     let health = cluster.status(survivor)?.health;
-    ensure!(health.contains("2 nodes are silent") && !cluster.is_ready(survivor), "{health}");
-    if remedy != Remedy::SeedsDropThem {
-        sleep(up_to(3 * RETURN_WITHIN));
-    }
+    ensure!(
+        health.contains("reaches 1 of the 3 members") && !cluster.is_ready(survivor),
+        "{health}"
+    );
+    // A new node alone gives the side no quorum.
+    cluster.start(3)?;
+    sleep(up_to(3 * RETURN_WITHIN));
     for command in ["GET key", "SET key new"] {
         let reply = send_one(cluster, survivor, command)?;
         ensure!(reply.is_error("LOADING"), "a node that has withdrawn answers {command}: {reply}");
     }
     match remedy {
         Remedy::Restart => cluster.start(others[0])?,
-        Remedy::Replacement => cluster.start(3)?,
-        Remedy::SeedsDropThem => {}
+        Remedy::SeedsDropThem => cluster.name_server.lock().stale_for = Duration::ZERO,
     }
     let is_ready = || cluster.is_ready(survivor).then_some(());
     wait_for_within("the node returns", RETURN_WITHIN + HEALS_WITHIN, SECOND / 10, is_ready)?;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::choices::{SECOND, in_turn, up_to};
 use crate::cluster::{Cluster, End};
 use crate::port::Request;
+use crate::stories::oldest;
 
 const CALLS_PER_SECOND: u32 = 150;
 
@@ -30,11 +31,12 @@ pub(super) fn limiter_on_new_keys(cluster: &Cluster) -> Result<()> {
     cluster.form(2)?;
     // While a member is new, each miss asks that member.
     sleep(Duration::from_millis(NEWCOMER_MS));
-    let survivor = cluster.any_running();
     let (end, limit) = in_turn(
         cluster,
         &[(End::Sigkill, SECOND), (End::PowerLoss, Duration::from_millis(SUSPECT_MS + 100))],
     );
+    // The site outlasts a silent machine only if the other one decides (rule G14).
+    let survivor = if end == End::PowerLoss { oldest(cluster)? } else { cluster.any_running() };
     let client = |_, _: IsOver<'_>| {
         cluster.call(survivor, async |app| {
             let mut requests = Vec::new();

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use membership_machine::{ClusterSnapshot, MembershipMessage, RaftGroup, RaftNode, index_max};
+use membership_machine::{ClusterSnapshot, MembershipMessage, RaftGroup, RaftNode};
+use protocol::limits::index_max;
 use protocol::{Member, MemberName, View};
 use serde_json::Value;
 use session::Incarnation;

@@ -310,7 +310,10 @@ fn respond(context: &mut AttackContext, lane: &LaneWriter, frame: &[u8]) {
             }
             return;
         }
-        Ok(Frame::Heartbeat(_) | Frame::Publication(_) | Frame::Profile(_)) | Err(_) => return,
+        Ok(
+            Frame::Heartbeat(_) | Frame::Publication(_) | Frame::Profile(_) | Frame::ListReport(_),
+        )
+        | Err(_) => return,
     };
     (context.generation, context.epoch) = (envelope.generation, envelope.epoch);
     if let Message::Deltas(batch) = &envelope.message {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use protocol::wire::WIRE_VERSION;
+use protocol::wire::WIRE_VERSION_MIN;
 
 use super::load_test::{start_founders, wait_for_voters};
 use super::untouched_sessions::UntouchedSessions;
@@ -140,8 +140,8 @@ fn start_as(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Resu
         let count = test.cluster.counter(node, "meters.frames_undecodable")?;
         ensure!(count == 0, "{} could not decode {count} frames", node_name(node));
     }
-    test.wait_until(&format!("all nodes use wire version {WIRE_VERSION}"), |cluster| {
-        cluster.all(|status| status["protocol"] == WIRE_VERSION)
+    test.wait_until(&format!("all nodes use wire version {WIRE_VERSION_MIN}"), |cluster| {
+        cluster.all(|status| status["protocol"] == WIRE_VERSION_MIN)
     })
 }
 

@@ -1,6 +1,6 @@
 //! An application on the Redis port reads its cart and writes it back, with the default settings. No
 //! stall, lost link or split may lose a confirmed item.
-// Tests rules ack-level (C1), confirm-with-witness (C3), withdraw-when-outnumbered (G14).
+// Tests rules ack-level (C1), confirm-with-witness (C3), serve-with-quorum (G14).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -130,7 +130,7 @@ fn a_node_that_is_cut_off_signs_nobody_out_and_undoes_no_logout() {
             members(&site.cluster.status(VICTIM).unwrap()).len() == 1
         };
         wait_until("the node goes on as a cluster of its own", is_alone).unwrap();
-        assert!(site.health(VICTIM).contains("2 nodes are silent"), "{}", site.health(VICTIM));
+        assert!(site.health(VICTIM).contains("has no quorum"), "{}", site.health(VICTIM));
         site.cluster.heal_network().unwrap();
         site.cluster.wait_for_full_copies().unwrap();
     });

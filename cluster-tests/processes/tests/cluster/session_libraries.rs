@@ -209,7 +209,7 @@ fn a_short_stall_loses_no_visit() {
     });
 }
 
-/// Tests rule withdraw-when-outnumbered (G14).
+/// Tests rule serve-with-quorum (G14).
 #[test]
 fn a_node_that_is_cut_off_serves_nothing_old() {
     with_each_example(|example| {

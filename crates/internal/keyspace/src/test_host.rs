@@ -232,7 +232,7 @@ impl Host for TestHost {
     }
 
     fn register(&self, _: WeakKeyspace<Self>) {
-        self.with_node(|node, now| node.handle_needed_peers(0, now));
+        self.with_node(|node, now| node.handle_peer_need(protocol::PeerNeed::default(), now));
     }
 
     fn cluster_time(&self) -> Time {

@@ -1,44 +1,41 @@
-//! Counts the nodes that may run without this one, so that it can tell whether it must withdraw.
+//! Tells the fencing of this node what only the membership machine knows.
 
-use std::collections::BTreeSet;
-
-use protocol::{MemberName, View};
+use protocol::{Census, SeedListing, View};
 
 use crate::knowledge::Knowledge;
 use crate::missing_nodes::has_left;
+use crate::seeds::Answer;
 
-/// The nodes that should be members. Only the caller knows which members answer.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Census {
-    /// The members, the missing nodes and the unanswered seeds (rule G12).
-    pub expected: usize,
-    /// With `"refuse"`, a node must reach more than half of this number.
-    pub size: usize,
-    /// The missing members whose machines do not say that their ports are closed.
-    pub silent_members: BTreeSet<MemberName>,
-    /// The nodes that run a new process, which has yet to join. Their old processes have ended.
-    pub starting: BTreeSet<MemberName>,
-    /// The seeds that are silent, and have never answered. They count only without `cluster.expect`.
-    pub silent_seeds: usize,
+pub(crate) fn take_census(known: &Knowledge, expected: usize) -> Census {
+    let nodes = known.cluster.members().len() + known.missing.count_awaited();
+    Census {
+        expected,
+        size: nodes.max(known.planned_size.get()),
+        starting: known.peers.starting(),
+        own_address: known.local.address.as_str().into(),
+        seeds: seed_listing(known),
+    }
 }
 
-impl Census {
-    // Rule withdraw-when-outnumbered (G14).
-    pub(crate) fn of(known: &Knowledge, expected: usize) -> Self {
-        let Knowledge { missing, seeds, settings, .. } = known;
-        let nodes = known.cluster.members().len() + missing.count_awaited();
-        Self {
-            expected,
-            size: nodes.max(known.planned_size.get()),
-            silent_members: missing.silent_members(seeds),
-            starting: known.peers.starting(),
-            silent_seeds: if settings.is_expect_set {
-                0
-            } else {
-                missing.count_silent_seeds(seeds)
-            },
+// Rule regain-quorum (G16).
+fn seed_listing(known: &Knowledge) -> SeedListing {
+    let Knowledge { seeds, settings, .. } = known;
+    let mut listing = SeedListing {
+        names: known.missing.names_at_seeds().cloned().collect(),
+        have_all_answered: !settings.seeds.is_empty() && seeds.count_silent() == 0,
+        list_this_node: seeds.list_this_node(),
+        may_omit_this_node: settings.is_expect_set && settings.expect == 1,
+        ..SeedListing::default()
+    };
+    for (address, answer) in seeds.addresses() {
+        listing.addresses.insert(address.to_string().into());
+        // The last answer stands until the next question has timed out.
+        if let Answer::Node(name) = answer {
+            listing.have_all_answered &=
+                *name == known.local.name || known.observed.connections.contains_key(name);
         }
     }
+    listing
 }
 
 /// `cluster.expect`, less the nodes that have left or that an operator has given up. It grows again

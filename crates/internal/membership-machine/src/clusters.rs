@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::limits::EPOCHS_AHEAD_MAX;
+use protocol::limits::{EPOCHS_AHEAD_MAX, index_max};
 use protocol::{MemberName, View};
 use session::Time;
 
@@ -25,16 +25,6 @@ const UNKNOWN_ENTRIES_MAX: u64 = EPOCHS_AHEAD_MAX;
 /// Range of the random part of a generation. Two clusters that start from the same index then use
 /// different incarnations, except with a probability of about one in 30,000 per million entries.
 const RANDOM_RANGE: u64 = 1 << 36;
-
-/// The largest log index that a node accepts from a peer at this time. It grows by almost
-/// 2^22 each second, so a higher generation always exists, whatever a peer has announced. It stays
-/// below 2^54, because indexes become incarnations, whose upper bits are the edition (rule E4).
-// Rule generation-is-unique (G3).
-#[must_use]
-pub fn index_max(now: Time) -> u64 {
-    // The lower limit is for a clock that was never set.
-    now.0.clamp(1 << 40, (1 << 42) - 1) << 12
-}
 
 /// The generation of a new Raft group, which is also its first log index. `highest` is the highest
 /// generation or epoch that this node knows.

@@ -13,7 +13,7 @@ use protocol::MemberName;
 use protocol::persistence::Unrestored;
 
 use crate::clusters::RECOVER_AFTER_MS;
-use crate::inputs::{Stage, TICK, millis};
+use crate::inputs::{Observation, Stage, TICK, millis};
 use crate::knowledge::Knowledge;
 use crate::seeds::Answer;
 
@@ -47,6 +47,9 @@ pub(crate) enum Obstacle {
     NotAtSeeds,
     /// More seeds are silent than nodes are in reach.
     Outnumbered,
+    /// The nodes in reach need a quorum, have none of a logged list, and over a third of the seeds are
+    /// silent.
+    NoQuorum,
     /// The silent seeds may be as many nodes as there are in reach, or a few strangers run at seeds.
     Silence,
     /// Nodes that start together have a moment to find each other.
@@ -169,9 +172,15 @@ impl Founding {
         }
 
         // Unless the operator has named the number of nodes, the seeds stand for it.
-        if !known.settings.is_expect_set && !known.local.ran_alone {
+        // Rule log-keeps-list (G17).
+        let Observation { needs_quorum, holds_list, .. } = known.observed;
+        let were_last = if needs_quorum { holds_list } else { known.local.ran_alone };
+        if !known.settings.is_expect_set && !were_last {
             if nodes == 1 && !known.settings.seeds.is_empty() && !seeds.list_this_node() {
                 return Err(Obstacle::NotAtSeeds);
+            }
+            if needs_quorum && !seeds.do_two_thirds_answer() {
+                return Err(Obstacle::NoQuorum);
             }
             if seeds.count_silent() > nodes {
                 return Err(Obstacle::Outnumbered);

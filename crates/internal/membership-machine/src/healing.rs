@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{Member, MemberName, View};
 
 use crate::clusters::{ClusterStep, Surroundings};
@@ -105,10 +106,8 @@ impl Healing {
 /// The group of a new cluster.
 pub(crate) fn without_members(known: &Knowledge) -> NewGroup {
     tracing::info!("founding a cluster; {} other nodes are in reach", known.reached_nodes().len());
-    let origin = Origin::Founding {
-        copies: known.settings.configured,
-        wire_version: known.founding_version(),
-    };
+    let origin =
+        Origin::Founding { copies: known.settings.configured, wire_version: WIRE_VERSION_MIN };
     NewGroup { highest: highest_index(known), origin }
 }
 

@@ -82,6 +82,10 @@ pub struct Observation {
     pub memory: MemoryUse,
     /// True if a connected node has another `cluster.voters`.
     pub are_voters_disputed: bool,
+    /// True if this node, or a connected one, serves only with a quorum of the list.
+    pub needs_quorum: bool,
+    /// True if the nodes in reach are a quorum of the newest list that they know.
+    pub holds_list: bool,
 }
 
 /// The connection with a process of another node.

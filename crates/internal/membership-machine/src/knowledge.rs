@@ -160,17 +160,6 @@ impl Knowledge {
     pub(crate) fn has_foreign_log(&self) -> bool {
         self.local.foreign_log_expires.is_some_and(|expires| self.observed.session_time < expires)
     }
-
-    /// The wire version for a new cluster with the nodes in reach.
-    pub(crate) fn founding_version(&self) -> u8 {
-        let mut version = WIRE_VERSION;
-        for name in self.reached_nodes().keys() {
-            if let Some(status) = self.peers.status(name) {
-                version = version.min(status.founding_version);
-            }
-        }
-        version.max(WIRE_VERSION_MIN)
-    }
 }
 
 /// True if this release can be a member of that view.

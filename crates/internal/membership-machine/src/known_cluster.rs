@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::limits::index_max;
 use protocol::{Member, MemberName, View};
 use session::Time;
 
-use crate::clusters::index_max;
 use crate::message::{ClusterSnapshot, SnapshotVersion};
 use crate::peer_statuses::PeerStatuses;
 use crate::raft::RaftGroup;

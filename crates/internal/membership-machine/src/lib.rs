@@ -32,7 +32,7 @@
 //!  known_cluster       the latest snapshots            admission         the first requests
 //!  shard_view          the view of the shards          departure         drain, leave, exit
 //!  missing_nodes       who should be a member          leader            remove, choose voters
-//!  census              who may run without this node   other_clusters    sessions elsewhere
+//!  census              what fencing must know          other_clusters    sessions elsewhere
 //!                                                      restore           sessions in logs
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
@@ -79,8 +79,7 @@ mod tests;
 pub mod voters;
 
 pub use backups::Backups;
-pub use census::Census;
-pub use clusters::{RECOVER_AFTER_MS, index_max};
+pub use clusters::RECOVER_AFTER_MS;
 pub use discovery::Wanted;
 pub use founding::LISTEN_MS;
 pub use inputs::{

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::persistence::{ListId, LogReport};
-use protocol::wire::WIRE_VERSION;
-use protocol::{MemberName, next_heartbeat_after};
+use protocol::wire::WIRE_VERSION_MIN;
+use protocol::{Census, MemberName, next_heartbeat_after};
 use session::{Incarnation, Time};
 
 use crate::admission::Admission;
-use crate::census::Census;
+use crate::census::take_census;
 use crate::clusters::{ClusterStep, RECOVER_AFTER_MS};
 use crate::departure::{Departure, has_nothing_to_leave};
 use crate::discovery::Discovery;
@@ -103,9 +103,9 @@ impl MembershipMachine {
         self.known.cluster.snapshot()
     }
 
-    /// The nodes that this node misses. They may run beyond a split.
+    /// What the fencing of this node must know.
     pub fn census(&self) -> Census {
-        Census::of(&self.known, self.progress.expected_nodes(&self.known))
+        take_census(&self.known, self.progress.expected_nodes(&self.known))
     }
 
     /// Where a proposal goes; `None` if there is no leader to ask.
@@ -370,7 +370,7 @@ impl MembershipMachine {
 
     /// The recovery for an operator has taken effect. No node that is missing now counts against this
     /// one any more, although [`Progress::missing`] still names it.
-    // Rule withdraw-when-outnumbered (G14).
+    // Rule serve-with-quorum (G14).
     pub fn give_up_missing_nodes(&mut self) {
         self.known.missing.give_up();
         self.known.planned_size.lower_to(0, self.known.cluster.members().len());
@@ -555,7 +555,7 @@ impl MembershipMachine {
             leads: known.leads(),
             configured: known.settings.configured,
             last_unanimous: self.leader.last_unanimous(),
-            founding_version: WIRE_VERSION,
+            founding_version: WIRE_VERSION_MIN,
             agrees_to_founding: true,
             is_member: known.can_continue_view(),
             may_hold_sessions: known.is_member() || shards.has_sessions_to_return,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::{ABSENT_MAX, LAYOUTS_MAX};
 use protocol::persistence::{LogReport, ProcessList};
-use protocol::wire::WIRE_VERSION;
+use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{Copies, Layout, Member, MemberName, View};
 use serde::{Deserialize, Serialize};
 use session::Incarnation;
@@ -99,7 +99,7 @@ impl Default for NodeStatus {
             leads: false,
             configured: Copies::All,
             last_unanimous: None,
-            founding_version: WIRE_VERSION,
+            founding_version: WIRE_VERSION_MIN,
             agrees_to_founding: true,
             is_member: false,
             may_hold_sessions: false,

@@ -38,7 +38,7 @@
 //! overdue, because it is listed. The operator takes c out of the DNS name. c is not replaced, but
 //! `cluster.return_within` has passed, so the next tick drops its entry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -66,8 +66,6 @@ pub(crate) struct MissingNodes {
     /// Where a node may run although none has ever answered there, and since when: addresses of the
     /// seeds, and seeds whose lookups have all failed.
     unanswered: BTreeMap<String, Duration>,
-    /// The entries of `unanswered` that an operator has given up.
-    given_up_seeds: BTreeSet<String>,
 }
 
 struct FailedMember {
@@ -96,38 +94,16 @@ impl MissingNodes {
 
     /// The number of missing members that no operator has given up.
     pub(crate) fn count_awaited(&self) -> usize {
-        self.awaited().count()
+        self.failed.iter().filter(|failed| failed.is_missing && !failed.is_given_up).count()
     }
 
-    /// Those of them that may still run.
-    pub(crate) fn silent_members(&self, seeds: &Seeds) -> BTreeSet<MemberName> {
-        let silent = self.awaited().filter(|failed| !seeds.is_port_closed(&failed.address));
-        silent.map(|failed| failed.name.clone()).collect()
-    }
-
-    /// The number of unanswered seeds that no operator has given up, and where no stranger runs. The
-    /// seeds may list each node in both IP families, and a firewall may drop one, so the family with
-    /// fewer silent addresses counts.
-    pub(crate) fn count_silent_seeds(&self, seeds: &Seeds) -> usize {
-        let is_awaited = |seed: &String| {
-            self.unanswered.contains_key(seed) && !self.given_up_seeds.contains(seed)
-        };
-        let mut silent_by_family = BTreeMap::new();
-        for (address, answer) in seeds.addresses() {
-            let is_silent = *answer == Answer::Silent && is_awaited(&address.to_string());
-            *silent_by_family.entry(address.is_ipv4()).or_insert(0) += usize::from(is_silent);
-        }
-        let unresolved = seeds.never_resolved().into_iter().filter(is_awaited).count();
-        silent_by_family.into_values().min().unwrap_or(0) + unresolved
+    /// The members that have last answered at the present addresses of the seeds.
+    pub(crate) fn names_at_seeds(&self) -> impl Iterator<Item = &MemberName> {
+        self.seen_at.values()
     }
 
     pub(crate) fn give_up(&mut self) {
         self.failed.iter_mut().for_each(|failed| failed.is_given_up = true);
-        self.given_up_seeds = self.unanswered.keys().cloned().collect();
-    }
-
-    fn awaited(&self) -> impl Iterator<Item = &FailedMember> {
-        self.failed.iter().filter(|failed| failed.is_missing && !failed.is_given_up)
     }
 
     /// True if an entry of `failed` is not replaced.
@@ -250,7 +226,6 @@ impl MissingNodes {
             }
         }
         self.unanswered.retain(|address, _| unanswered.contains(address));
-        self.given_up_seeds.retain(|address| unanswered.contains(address));
         for address in unanswered {
             self.unanswered.entry(address).or_insert(now);
         }

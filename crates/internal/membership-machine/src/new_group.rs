@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use protocol::limits::index_max;
 use protocol::{Copies, MembershipCommand, MembershipState, View};
 use session::{Incarnation, Slot, Time};
 
-use crate::clusters::{index_max, next_generation};
+use crate::clusters::next_generation;
 
 /// A Raft group that lacks only its generation.
 #[derive(Debug)]

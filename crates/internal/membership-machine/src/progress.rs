@@ -247,6 +247,10 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
             "looking for a cluster, and founding none: more seeds are silent than nodes are \
              up{missing}. {FOUND_BY_HAND}"
         ),
+        Some(Obstacle::NoQuorum) => format!(
+            "looking for a cluster, and founding none: over a third of the seeds are \
+             silent{missing}. {FOUND_BY_HAND}"
+        ),
         Some(Obstacle::Silence) => format!(
             "looking for a cluster before founding one, for up to cluster.return_within{missing}"
         ),

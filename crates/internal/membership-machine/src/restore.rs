@@ -73,7 +73,9 @@ impl Restore {
 
     /// Why a recovery is the wrong step now, if it is.
     pub(crate) fn recovery_refusal(&self, known: &Knowledge) -> Option<String> {
-        let waits = known.is_member() && self.progress.waits_until.is_some();
+        // The missing logs may be those of the members that this node lacks for its quorum.
+        let lacks_quorum = known.observed.needs_quorum && !known.observed.holds_list;
+        let waits = known.is_member() && self.progress.waits_until.is_some() && !lacks_quorum;
         (waits && !self.progress.missing.is_empty()).then(|| self.progress.refusal())
     }
 

@@ -217,15 +217,6 @@ impl Seeds {
         self.addresses_of(target).iter().any(|it| self.found.answers.get(it) == Some(answer))
     }
 
-    /// True if the machine says at all addresses of the target that its port is closed. An address to
-    /// which this node cannot send is `Closed` too, but has a cause.
-    pub(crate) fn is_port_closed(&self, target: &str) -> bool {
-        let is_closed =
-            |it| *self.answer_at(it) == Answer::Closed && !self.found.causes.contains_key(it);
-        let addresses = self.addresses_of(target);
-        !addresses.is_empty() && addresses.iter().all(is_closed)
-    }
-
     /// True if all seeds are closed, and list several machines, this one with another port than
     /// `own_address` has. Nodes that share a single machine need different ports.
     // Rule no-second-cluster (G11).
@@ -263,6 +254,21 @@ impl Seeds {
             }
         }
         silent.len() + self.failed_lookups().len()
+    }
+
+    /// True if two thirds of the seeds answer, with a node or otherwise. The seeds may list each node in
+    /// both IP families, and a firewall may drop one, so each family with a node counts by itself.
+    // Rule no-second-cluster (G11).
+    pub(crate) fn do_two_thirds_answer(&self) -> bool {
+        let addresses = self.addresses();
+        let do_answer = |is_v4: bool| {
+            let family = || addresses.iter().filter(move |(address, _)| address.is_ipv4() == is_v4);
+            let silent = family().filter(|(_, answer)| ***answer == Answer::Silent).count();
+            family().any(|(_, answer)| matches!(answer, Answer::Node(_)))
+                && 3 * (silent + self.failed_lookups().len())
+                    <= family().count() + self.unresolved().len()
+        };
+        self.count_silent() == 0 || do_answer(true) || do_answer(false)
     }
 
     fn answer_at(&self, address: &SocketAddr) -> &Answer {

@@ -1,11 +1,11 @@
 //! Commands and states for the tests of this crate.
 
-use protocol::wire::WIRE_VERSION;
+use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{Copies, MembershipCommand, MembershipState};
 
 /// The command that begins the first generation.
 pub(crate) const fn begin_command(copies: Copies) -> MembershipCommand {
-    MembershipCommand::Begin { generation: 1, copies, protocol: WIRE_VERSION }
+    MembershipCommand::Begin { generation: 1, copies, protocol: WIRE_VERSION_MIN }
 }
 
 /// The command with which a process of that name joins.
@@ -15,7 +15,7 @@ pub(crate) fn join_command(name: &str, start: u64) -> MembershipCommand {
         address: "".into(),
         zone: "z".into(),
         start,
-        version: WIRE_VERSION,
+        version: WIRE_VERSION_MIN,
     }
 }
 

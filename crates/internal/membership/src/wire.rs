@@ -123,11 +123,11 @@ pub fn decode_message(bytes: &[u8]) -> Option<MembershipMessage> {
 
 /// Encodes a message, and compresses a long one.
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
-    let mut bytes = vec![WIRE_VERSION];
+    let mut bytes = vec![WIRE_VERSION_MIN];
     codec::encode(message, &mut bytes);
     if bytes.len() > PLAIN_BYTES_MAX && bytes.len() <= INFLATED_BYTES_MAX {
         let body = compress_to_vec(&bytes[1..], CompressionLevel::BestSpeed as u8);
-        return [&[WIRE_VERSION | COMPRESSED], &body[..]].concat();
+        return [&[WIRE_VERSION_MIN | COMPRESSED], &body[..]].concat();
     }
     bytes
 }

@@ -32,7 +32,7 @@
 //! `docs/internals/protocol.md` defines the rules that the code cites.
 //!
 //! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
-//! So do [`Withdrawal`] and [`Shortage`], which decide whether the node serves during a network split.
+//! So does [`Fencing`], which decides whether the node serves during a network split.
 
 mod ack;
 mod capacity;
@@ -42,12 +42,14 @@ mod commit;
 mod counters;
 mod ends;
 mod event;
+mod fencing;
 #[cfg(test)]
 mod fixtures;
 mod handoff;
 mod lanes;
 pub mod limits;
 mod liveness;
+mod member_list;
 mod membership;
 mod memory;
 mod message;
@@ -71,7 +73,6 @@ mod users;
 mod violation;
 pub mod wire;
 mod wire_version;
-mod withdrawal;
 
 pub use ack::{Ack, AckReport};
 pub use capacity::SurplusGuard;
@@ -81,10 +82,14 @@ pub use ends::{EndOrigin, SessionEnd};
 pub use event::{
     CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, TrustChange, UserSession,
 };
+pub use fencing::{
+    Census, Contacts, Fencing, FencingPolicy, SeedListing, TICK_GAP_MS_MAX, Withdrawal,
+};
 pub use handoff::HandoffProgress;
 pub use liveness::{
     ClockState, Heartbeat, Liveness, LivenessEvent, neighbours, next_heartbeat_after,
 };
+pub use member_list::{ListReport, ListStanding, ListState, ListedMember, MemberList, PeerNeed};
 pub use membership::{
     AbsentMember, CommandError, Copies, Layout, Member, MemberName, MembershipCommand,
     MembershipState, Placement, View, Zone,
@@ -103,4 +108,3 @@ pub use touches::TouchedCopy;
 pub use unavailable::UnavailableReason;
 pub use users::is_past_provisional_expiry;
 pub use violation::Violation;
-pub use withdrawal::{Against, Headcount, Reach, Shortage, TICK_GAP_MS_MAX, Withdrawal};

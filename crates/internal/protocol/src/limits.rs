@@ -423,3 +423,13 @@ const _: () = assert!(2 * HEDGE_AFTER_MS_MIN < FETCH_RETRY_MS && FETCH_RETRY_MS 
 const _: () = assert!(RECONNECT_GRACE_MS > HEARTBEAT_MS && RECONNECT_GRACE_MS < SUSPECT_MS);
 const _: () = assert!(ROUND_STALL_MS < REPAIR_INTERVAL_MS);
 const _: () = assert!(NEWCOMER_MS > UNREACHABLE_MS);
+
+/// The largest log index, and number of a list, that a node accepts from a peer at this time. It grows by almost
+/// 2^22 each second, so a higher generation always exists, whatever a peer has announced. It stays
+/// below 2^54, because indexes become incarnations, whose upper bits are the edition (rule E4).
+// Rule generation-is-unique (G3).
+#[must_use]
+pub fn index_max(now: session::Time) -> u64 {
+    // The lower limit is for a clock that was never set.
+    now.0.clamp(1 << 40, (1 << 42) - 1) << 12
+}

@@ -95,16 +95,16 @@ pub enum UnavailableReason {
         /// The number of members.
         members: usize,
     },
-    /// This process has withdrawn, because most nodes are silent (rule G14).
+    /// This process has withdrawn, because its side has no quorum of the list (rule G14).
     #[display(
-        "this node has withdrawn, because {silent} nodes are silent and it reaches only {reached}, \
-         itself included"
+        "this node has withdrawn, because it has no quorum: it reaches {reached} of the {counted} \
+         members that count, itself included"
     )]
-    Outnumbered {
-        /// The members that it reaches, itself included.
+    NoQuorum {
+        /// The listed members that it reaches.
         reached: usize,
-        /// The nodes that may run without it.
-        silent: usize,
+        /// The listed members that may run.
+        counted: usize,
     },
     /// This process refuses writes, because a higher side of a split serves (rule G13).
     #[display("this node has withdrawn, because nodes that it cannot reach serve its visitors")]
@@ -124,6 +124,11 @@ pub enum UnavailableReason {
     /// A logout names a session that no node knows, and there were too many of those (rule D13).
     #[display("too many logouts name unknown sessions")]
     UnprovenLogouts,
+    /// The seeds have freed the side of this process, and now list an older member again (rule G16).
+    #[display(
+        "this node has withdrawn, because the seeds list an older member that it cannot reach"
+    )]
+    Yielding,
 }
 
 fn describe_clock(cluster_ahead_ms: i64, members: usize) -> String {

@@ -9,6 +9,7 @@ use session::{Delta, EncodedValue, Incarnation, compact};
 use crate::codec::{self, Undecodable};
 use crate::limits::{COMPACT_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::liveness::Heartbeat;
+use crate::member_list::{ListReport, ListState};
 use crate::membership::Copies;
 use crate::message::{Batch, Envelope, Message};
 use crate::profile::NodeProfile;
@@ -25,6 +26,7 @@ const PUBLICATION: u8 = 5;
 const PROFILE: u8 = 6;
 const PART: u8 = 7;
 const LAST_PART: u8 = 8;
+const LIST_REPORT: u8 = 9;
 
 /// Introduction that two processes exchange when they connect. Its format is the same in all wire
 /// versions.
@@ -60,6 +62,8 @@ pub enum Frame {
     Publication(Publication),
     /// What the sender says about itself.
     Profile(Box<NodeProfile>),
+    /// Which members count for a quorum, as far as the sender knows.
+    ListReport(Box<ListReport>),
 }
 
 /// A message that one member sends to all others, at most once. No state machine reads it.
@@ -111,7 +115,11 @@ impl Frame {
 
     /// The same, appended to `bytes`.
     pub fn encode_into(&self, bytes: &mut Vec<u8>) {
-        bytes.push(WIRE_VERSION);
+        bytes.push(if matches!(self, Self::ListReport(_)) {
+            WIRE_VERSION
+        } else {
+            WIRE_VERSION_MIN
+        });
         match self {
             Self::Envelope(envelope) => encode_envelope(envelope, bytes),
             Self::Heartbeat(beat) => codec::encode(&(HEARTBEAT, beat), bytes),
@@ -120,6 +128,7 @@ impl Frame {
             }
             Self::Publication(publication) => codec::encode(&(PUBLICATION, publication), bytes),
             Self::Profile(profile) => codec::encode(&(PROFILE, profile), bytes),
+            Self::ListReport(report) => codec::encode(&(LIST_REPORT, report), bytes),
         }
     }
 
@@ -141,6 +150,7 @@ impl Frame {
             MEMBERSHIP_MESSAGE => Ok(Self::MembershipMessage(decode(body)?)),
             PUBLICATION => Ok(Self::Publication(decode(body)?)),
             PROFILE => Ok(Self::Profile(decode_profile(body)?)),
+            LIST_REPORT => Ok(Self::ListReport(decode_list_report(body)?)),
             kind => Err(WireError::Kind(kind)),
         }
     }
@@ -166,6 +176,12 @@ impl Hello {
             HELLO => Ok(Self { version, ..decode(body)? }),
             kind => Err(WireError::Kind(kind)),
         }
+    }
+
+    /// True if the sender takes and sends a [`ListReport`].
+    #[must_use]
+    pub const fn has_lists(&self) -> bool {
+        self.version > WIRE_VERSION_MIN
     }
 
     /// The latest wire version that both this release and the sender support, if any.
@@ -222,6 +238,15 @@ fn split(bytes: &[u8]) -> Result<(u8, u8, &[u8]), WireError> {
 
 fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, WireError> {
     codec::decode(body).map_err(|_| WireError::Undecodable)
+}
+
+fn decode_list_report(body: &[u8]) -> Result<Box<ListReport>, WireError> {
+    if body.len() > ListReport::BYTES_MAX {
+        return Err(WireError::Undecodable);
+    }
+    let report: Box<ListReport> = decode(body)?;
+    let is_well_formed = report.state.as_ref().is_none_or(ListState::is_well_formed);
+    if is_well_formed { Ok(report) } else { Err(WireError::Undecodable) }
 }
 
 fn decode_profile(body: &[u8]) -> Result<Box<NodeProfile>, WireError> {

@@ -1,9 +1,11 @@
 //! The wire versions that this release speaks.
 
 /// Latest wire version of this release. Any change to the golden bytes needs a new version.
-pub const WIRE_VERSION: u8 = 7;
+///
+/// Version 8 adds only the frame [`ListReport`](crate::ListReport), which goes to the peers that
+/// announce this version.
+pub const WIRE_VERSION: u8 = 8;
 
-/// Oldest wire version of this release. When a release speaks two, members use the older one until
-/// all of them support the later one and have agreed on it
-/// ([`MembershipCommand::SetProtocol`](crate::MembershipCommand::SetProtocol)).
+/// Oldest wire version of this release. All other frames and all views have it, so that a node of the
+/// previous release can join at any time.
 pub const WIRE_VERSION_MIN: u8 = 7;

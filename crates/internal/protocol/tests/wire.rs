@@ -13,7 +13,7 @@ use session::{
     Slot, VersionVector,
 };
 
-use values::{NOW, frames, hellos};
+use values::{NOW, frames, hellos, list_report};
 
 /// An envelope with the encoded `message`, of generation 0 and epoch 1, from process 1 to 2.
 fn envelope(message: &[u8]) -> Vec<u8> {
@@ -85,6 +85,21 @@ fn the_error_names_an_unsupported_wire_version() {
         bytes[0] = version;
         assert_eq!(Hello::decode(&bytes), Ok(Hello { version, ..hello.clone() }));
     }
+}
+
+/// Tests rule list-changes-in-two-steps (G15).
+#[test]
+fn a_list_report_that_is_too_long_or_has_an_empty_list_is_refused() {
+    let decode = |report| Frame::decode(&Frame::ListReport(Box::new(report)).encode());
+    let with_address =
+        |bytes| protocol::ListReport { address: "a".repeat(bytes).into(), ..list_report() };
+    assert!(decode(with_address(protocol::ListReport::BYTES_MAX - 100)).is_ok());
+    assert_eq!(decode(with_address(protocol::ListReport::BYTES_MAX)), Err(WireError::Undecodable));
+    let state = Some(protocol::MemberList::default().into());
+    assert_eq!(
+        decode(protocol::ListReport { state, ..list_report() }),
+        Err(WireError::Undecodable)
+    );
 }
 
 /// Tests rule version-overlap (W2): the latest version that both sides support is used.

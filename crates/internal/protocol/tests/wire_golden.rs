@@ -47,6 +47,15 @@ fn a_batch_is_also_read_in_its_plain_form() {
     assert_eq!(Frame::decode(&bytes), Ok(batch(7)));
 }
 
+/// Tests rules version-overlap (W2) and list-changes-in-two-steps (G15).
+#[test]
+fn only_a_list_report_has_the_latest_version() {
+    for (label, frame) in frames() {
+        let is_report = matches!(frame, Frame::ListReport(_));
+        assert_eq!(frame.encode()[0] > WIRE_VERSION_MIN, is_report, "{label}");
+    }
+}
+
 #[test]
 fn every_kind_of_message_is_recorded() {
     let kinds: BTreeSet<usize> = frames()
@@ -56,7 +65,8 @@ fn every_kind_of_message_is_recorded() {
             Frame::Heartbeat(_)
             | Frame::MembershipMessage(_)
             | Frame::Publication(_)
-            | Frame::Profile(_) => None,
+            | Frame::Profile(_)
+            | Frame::ListReport(_) => None,
         })
         .collect();
     assert!(kinds.into_iter().eq(0..19));

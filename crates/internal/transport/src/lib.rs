@@ -65,7 +65,7 @@ pub use name::{ClusterName, NAME_BYTES_MAX, NameError, NodeName};
 pub use operators::client::{Operator, OperatorError};
 pub use operators::exchange::RequestRejection;
 pub use operators::{OperatorRequest, Operators};
-pub use probe::{Obstacle, probe};
+pub use probe::Obstacle;
 pub use system::exposed_permissions;
 pub use tls::cipher::Cipher;
 pub use tls::cluster_secret::{ClusterSecret, SecretAuthority};

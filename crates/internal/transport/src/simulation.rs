@@ -14,6 +14,6 @@ pub trait Network: Sync {
     /// Opens the socket of an endpoint.
     fn bind(&'static self, address: SocketAddr) -> Arc<dyn AsyncUdpSocket>;
 
-    /// True if that host tells the caller that nothing listens on the port.
+    /// Sends a probe. True if that host tells the caller that nothing listens on the port.
     fn refuses(&self, address: SocketAddr) -> bool;
 }

@@ -47,7 +47,9 @@ pub(crate) fn members(args: &OperateArgs, command: Option<&MembersCommand>) -> R
                 let kept = ask(operator, &Request::Recover).await?;
                 let unfinished = "the recovery was accepted, but the node is no member";
                 let status = await_status(operator, ADOPTION_WAIT, unfinished, is_member).await?;
-                give_up_on_other_members(args, &status).await;
+                if !status["group"].is_null() {
+                    give_up_on_other_members(args, &status).await;
+                }
                 let members = comma_list(&kept["members"]);
                 print_line(&format!("the cluster was recovered; members now: {members}"));
             }
@@ -68,6 +70,10 @@ async fn remove(args: &OperateArgs, voter: &Operator, node: &str, accept_loss: b
     if let Some(member) = &member {
         let request = Request::Remove { name: text(&member["name"]), accept_loss };
         let removed = ask(voter, &request).await?;
+        if status["group"].is_null() {
+            // Fixed members have no lost nodes, and this one tells the others.
+            return Ok(());
+        }
         status = await_epoch(voter, removed["epoch"].as_u64()).await?;
         addresses.insert(text(&member["address"]));
     }

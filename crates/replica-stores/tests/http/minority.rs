@@ -1,5 +1,6 @@
-//! A node that refuses writes, because it reaches no majority or has withdrawn.
+//! A node that refuses writes, because it reaches no majority or has no quorum.
 
+use std::net::UdpSocket;
 use std::path::Path;
 
 use replica::{Config, Replica};
@@ -11,12 +12,16 @@ use crate::sites::{LOGIN, sites, store};
 
 /// One of two members. The second one needs the address of the first.
 async fn start(name: &str, first: &str, without_majority: &str) -> Replica {
+    start_among(name, &format!("n1 = '{first}', n2 = '127.0.0.1:2'"), without_majority).await
+}
+
+async fn start_among(name: &str, members: &str, without_majority: &str) -> Replica {
     let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
     let toml = format!(
         "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
          [cluster]
          secret = '{secret}'
-         members = {{ n1 = '{first}', n2 = '127.0.0.1:2' }}
+         members = {{ {members} }}
          without_majority = '{without_majority}'"
     );
     Box::pin(Replica::start(Config::from_toml(&toml, Path::new(".")).unwrap())).await.unwrap()
@@ -72,51 +77,32 @@ async fn a_session_that_the_majority_may_have_begun_or_changed_is_neither_served
     }
 }
 
-/// Visitors of `higher` come to `lower`, which is then withdrawn for 15 s at least.
-async fn withdraw(lower: &Replica, higher: &Replica) {
-    let visit = async {
-        loop {
-            let session = higher.new_session();
-            session.sign_in("visitor").unwrap();
-            session.save().await.unwrap();
-            lower.open_for_login(session.id().unwrap(), session.token().as_deref()).await;
-            if lower.status().health.contains("withdrawn") {
-                return;
-            }
-            sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    let is_in_time = timeout(Duration::MINUTE.unsigned_abs(), visit).await.is_ok();
-    assert!(is_in_time, "{:?}", lower.status());
-}
-
-// Tests rule withdraw-on-proof (G13).
+// Tests rule serve-with-quorum (G14).
 #[tokio::test]
 async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
-    // Neither node knows the address of the other.
-    let mut nodes = Vec::new();
-    for name in ["n1", "n2"] {
-        nodes.push(start(name, "127.0.0.1:1", "serve").await);
-    }
-    for node in &nodes {
-        until(node, |health| health.starts_with("ok")).await;
-    }
-    nodes.sort_by_key(|node| node.status().incarnation);
-    let (higher, lower) = (&nodes[0], &nodes[1]);
-    let here = store(lower);
+    // The member that decides between two is silent.
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let first = silent.local_addr().unwrap();
+    let members = |second: &str| format!("n1 = '{first}', n2 = '{second}', n3 = '127.0.0.1:2'");
+    let node = start_among("n2", &members("127.0.0.1:1"), "serve").await;
+    let third = start_among("n3", &members(&node.local_addr().to_string()), "serve").await;
+    let here = store(&node);
+    until(&third, |health| health.starts_with("ok")).await;
+    until(&node, |health| health.starts_with("ok")).await;
     let mut visitors = Vec::new();
     for layer in [None, Some(&here)] {
         for site in sites(&here, &Setup::new(layer)).await {
             visitors.push((Jar::after(&site, LOGIN).await, site));
         }
     }
-    let tombstones = lower.status().tombstones;
+    drop(third);
+    until(&node, |health| health.contains("has no quorum")).await;
+    let tombstones = node.status().tombstones;
     for (jar, site) in visitors {
-        withdraw(lower, higher).await;
         for path in ["/get:user/renew", "/end"] {
             let answer = jar.request(&site, "POST", path).await;
             assert_eq!((answer.status, answer.set_cookies), (500, Vec::new()), "{path}");
         }
-        assert!(lower.status().tombstones == tombstones, "{:?}", lower.status());
+        assert!(node.status().tombstones == tombstones, "{:?}", node.status());
     }
 }

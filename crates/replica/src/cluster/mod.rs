@@ -6,6 +6,7 @@ pub(crate) mod driver;
 pub(crate) mod ends;
 pub(crate) mod histogram;
 mod keyed_tasks;
+pub(crate) mod list_file;
 pub(crate) mod membership_task;
 pub(crate) mod meters;
 mod peer_quota;

@@ -226,9 +226,15 @@ mod tests {
         let directory = joining("a", 77);
         let peer = name("b");
         let other = joining("b", 78);
-        assert_eq!(directory.accept(&peer, &other.hello.encode()), Ok(Incarnation(78)));
+        assert_eq!(
+            directory.accept(&peer, &other.hello.encode()).map(|it| it.incarnation),
+            Ok(Incarnation(78))
+        );
         let fixed = fixed("b", 8193, &THREE);
-        assert_eq!(directory.accept(&peer, &fixed.hello.encode()), Err(Mismatch::Members));
+        assert_eq!(
+            directory.accept(&peer, &fixed.hello.encode()).map(|it| it.incarnation),
+            Err(Mismatch::Members)
+        );
         let mut view = View::fixed(["a".into(), "b".into()], Copies::All);
         (view.members[0].incarnation, view.members[0].start) = (Some(Incarnation(3)), 77);
         (view.members[1].incarnation, view.members[1].start) = (Some(Incarnation(4)), 79);

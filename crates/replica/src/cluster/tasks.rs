@@ -70,9 +70,9 @@ impl Reader {
         let Self { driver, connected, refused, long_messages } = self;
         match event {
             Event::Up { peer, hello } => match driver.peers.accept(&peer, &hello) {
-                Ok(announced) => {
+                Ok(hello) => {
                     refused.remove(&peer);
-                    driver.handle_up(&peer, announced);
+                    driver.handle_up(&peer, &hello);
                     let address = driver.endpoint.address_of(&peer);
                     connected.insert(peer, address);
                 }

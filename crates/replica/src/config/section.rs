@@ -61,7 +61,7 @@ pub struct ClusterSection {
     /// Behaviour of a node that does not reach a majority of the members.
     pub without_majority: WithoutMajority,
     /// Whether a node leaves the load balancer when its visitors prove that a larger side of a split
-    /// serves them. With a Redis port or a store, it also does while most nodes are silent.
+    /// serves them. With a Redis port or a store, it also does without a quorum.
     pub withdraw_when_split: bool,
     /// Names and addresses of all members, including this node, if the configuration fixes them.
     /// Empty if they are agreed at run time.
@@ -80,8 +80,8 @@ impl ClusterSection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WithoutMajority {
-    /// Accept writes, unless the node [withdraws](ClusterSection::withdraw_when_split). Both halves
-    /// of a network partition may accept writes.
+    /// Accept writes, unless the node [withdraws](ClusterSection::withdraw_when_split). With the
+    /// library alone, both halves of a network partition may accept writes.
     Serve,
     /// Refuse writes and report it on `/health`. Only one side of a network partition accepts
     /// writes.

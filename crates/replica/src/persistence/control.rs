@@ -8,7 +8,7 @@ use protocol::limits::SERVED_INTERVAL_MS;
 use protocol::persistence::{
     ListId, LogReport, LogSummary, Observed, OwnLog, ProcessList, Processes, RestorePolicy,
 };
-use protocol::{MemberName, View};
+use protocol::{ListState, MemberName, View};
 use session::Time;
 
 use super::file::Unreadable;
@@ -92,6 +92,11 @@ impl LogControl {
     pub(crate) fn ran_alone(&self) -> bool {
         let state = self.state.lock();
         state.own.summary().history.view.as_ref().is_some_and(|view| view.members.len() == 1)
+    }
+
+    /// See [`LogHistory::last_list`](protocol::persistence::LogHistory::last_list).
+    pub(crate) fn last_list(&self, saved: Option<(u64, ListState)>) -> Option<ListState> {
+        self.state.lock().own.summary().history.last_list(saved)
     }
 
     /// See [`OwnLog::resumes_alone`].

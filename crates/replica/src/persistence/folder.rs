@@ -5,6 +5,7 @@
 //! owner                      on a network volume: the claim of the running process
 //! key                        the key of a node without a secret
 //! clock                      the time of the cluster, and of the machine
+//! members                    the list of the members that count
 //! sessions.log               the log
 //! sessions.new               its successor, during a compaction
 //! sessions.aside-ID          sessions that wait for the logs of other nodes
@@ -28,6 +29,7 @@ const OWNER: &str = "owner";
 const KEY: &str = "key";
 const NEW_KEY: &str = "key.new";
 const CLOCK: &str = "clock";
+const MEMBERS: &str = "members";
 const LOG: &str = "sessions.log";
 const NEW_LOG: &str = "sessions.new";
 const SET_ASIDE: &str = "sessions.aside-";
@@ -149,6 +151,11 @@ impl Folder {
     /// `None` unless this process has the folder.
     pub(crate) fn clock_path(&self) -> Option<PathBuf> {
         self.lock.is_some().then(|| self.path.join(CLOCK))
+    }
+
+    /// `None` unless this process has the folder.
+    pub(crate) fn members_path(&self) -> Option<PathBuf> {
+        self.lock.is_some().then(|| self.path.join(MEMBERS))
     }
 
     pub(super) fn path(&self) -> &Path {

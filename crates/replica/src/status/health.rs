@@ -64,7 +64,8 @@ impl Health {
                 Self::Unhealthy { reason: wrong_clock(cluster_ahead_ms, members) }
             }
             UnavailableReason::NoMajority { .. }
-            | UnavailableReason::Outnumbered { .. }
+            | UnavailableReason::NoQuorum { .. }
+            | UnavailableReason::Yielding
             | UnavailableReason::Withdrawn => {
                 let risk = risks.iter().find(|risk| risk.kind == RiskKind::Withdrawn);
                 let message = risk.map_or_else(|| cause.to_string(), |risk| risk.message.clone());

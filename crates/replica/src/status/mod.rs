@@ -72,6 +72,11 @@ pub struct Status {
     pub voters: Vec<String>,
     /// The Raft leader, if known.
     pub leader: Option<String>,
+    /// The members that count for a quorum. Of exact halves, the one with the first of them serves.
+    /// Empty unless a member in reach has a store or a Redis port.
+    pub quorum: Vec<String>,
+    /// What the loss of one machine costs, if only two members count.
+    pub quorum_notice: Option<String>,
     /// Why Raft is not running on this node, although it should be.
     pub raft_problem: Option<String>,
     /// The other members, and nodes that are connected or should be.
@@ -207,6 +212,7 @@ impl Replica {
             let clock_fault = matches!(liveness.clock(), ClockState::Wrong { .. });
             (view.clone(), liveness.local_health(), clock_fault)
         };
+        let quorum = self.shared.quorum();
         let backups = Backups::of(&view);
         let health = self.health_with(&risks);
         let own_name = member_name(&self.shared.name);
@@ -241,6 +247,8 @@ impl Replica {
             group: progress.group,
             voters: progress.voters.iter().map(ToString::to_string).collect(),
             leader: progress.leader.map(|leader| leader.to_string()),
+            quorum_notice: quorum_notice(&quorum),
+            quorum,
             raft_problem: progress.problem,
             name: self.shared.name.to_string(),
             cluster: self.shared.config.cluster().name.to_string(),
@@ -279,10 +287,27 @@ impl Replica {
 }
 
 impl Shared {
-    /// What the membership task has published. A fixed member has only its own log to report.
+    /// See [`Status::quorum`].
+    pub(crate) fn quorum(&self) -> Vec<String> {
+        let fencing = self.driver.fencing();
+        let state = fencing.report().state.as_ref().filter(|_| fencing.is_quorum_needed_in_reach());
+        state.iter().flat_map(|it| &it.settled.members).map(|it| it.name.to_string()).collect()
+    }
+
+    /// What the membership task has published, and the listed members that are silent. A fixed member
+    /// has only its own log to report.
     pub(crate) fn progress(&self) -> Progress {
         if let Some(membership) = &self.membership {
-            return membership.progress();
+            let mut progress = membership.progress();
+            let fencing = self.driver.fencing();
+            for member in fencing
+                .silent()
+                .iter()
+                .filter(|it| fencing.needs_quorum() && !it.address.is_empty())
+            {
+                progress.remembered.insert(member.address.to_string(), Some(member.name.clone()));
+            }
+            return progress;
         }
         let report = self.driver.log.as_ref().map(|log| log.report());
         Progress { restore: RestoreProgress::of(&report), ..Progress::default() }
@@ -304,6 +329,18 @@ impl MemberStatus {
             bytes_max: profile.map(|profile| profile.memory.bytes_max),
         }
     }
+}
+
+/// See [`Status::quorum_notice`].
+fn quorum_notice(quorum: &[String]) -> Option<String> {
+    let [first, second] = quorum else { return None };
+    Some(format!(
+        "this cluster has two members, so {} stops serving if the machine of {} falls silent. To \
+         avoid that, add a third node anywhere, or set cluster.withdraw_when_split = false, with \
+         which a split loses writes",
+        second.escape_debug(),
+        first.escape_debug()
+    ))
 }
 
 fn lost_nodes(

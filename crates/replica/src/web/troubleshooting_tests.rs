@@ -31,7 +31,7 @@ fn every_cause_of_a_503_has_a_row() {
         WrongClock { cluster_ahead_ms: 2_500, members: 3 }, CatchingUp { members: 2 }, Overloaded,
         FailingDisk, Joining, FirstMember, Paused, NoMajority { reached: 1, members: 3 }, Draining,
         NoCoordinator, NoSecondOwner, SkewedTimestamps, UnprovenLogouts, Withdrawn,
-        Outnumbered { reached: 1, silent: 2 },
+        NoQuorum { reached: 1, counted: 3 }, Yielding,
     );
     for reason in reasons {
         assert_has_row("A request gets 503", &reason.to_string());

@@ -153,12 +153,12 @@ async fn a_logout_misses_a_node_even_if_the_view_has_no_other() {
 }
 
 #[tokio::test]
-async fn fixed_members_get_no_advice_that_they_would_refuse() {
+async fn fixed_members_get_no_advice_about_seeds() {
     let split = Split::start().await;
     split.withdraw().await;
     let health = split.lower.status().health;
-    assert!(health.contains("cluster.members") && health.contains("start them again"), "{health}");
-    assert!(!health.contains("recover") && !health.contains("cluster.seeds"), "{health}");
+    assert!(health.contains("cluster.members") && health.contains("members recover"), "{health}");
+    assert!(!health.contains("seeds"), "{health}");
 }
 
 /// Tests rule withdraw-on-proof (G13).
@@ -262,14 +262,23 @@ async fn the_exchange_of_a_used_refresh_token_ends_nothing_either() {
     assert_eq!(node.sessions_of("ada").await.unwrap()[0].handle, used.handle());
 }
 
+/// Tests rule serve-with-quorum (G14): the member that decides between two is silent.
 #[tokio::test]
 async fn the_port_deletes_no_key() {
-    let split = Split::start().await;
-    let keys = Keyspace::start(&split.lower, |_| false).unwrap();
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let members = |second: &str| {
+        let first = silent.local_addr().unwrap();
+        format!("cluster.members = {{ n1 = '{first}', n2 = '{second}', n3 = '127.0.0.1:2' }}")
+    };
+    let node = start_node("n2", &members("127.0.0.1:1")).await;
+    let third = start_node("n3", &members(&node.local_addr().to_string())).await;
+    let keys = Keyspace::start(&node, |_| false).unwrap();
+    until("it has a quorum", || node.health().is_ready()).await;
     let key = Key { database: 0, name: b"session" };
     keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
-    split.withdraw().await;
+    drop(third);
+    until("it withdraws", || node.status().health.contains("has no quorum")).await;
     assert!(keys.delete(key).await.is_err());
     assert!(keys.get(key).await.is_err(), "the other side may have changed it");
-    assert_eq!((split.lower.status().sessions, split.lower.status().tombstones), (1, 0));
+    assert_eq!((node.status().sessions, node.status().tombstones), (1, 0));
 }

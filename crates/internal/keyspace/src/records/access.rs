@@ -142,7 +142,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Fails while this node has withdrawn. That may last for hours, so no command waits for it to
     /// end.
-    // Rule withdraw-when-outnumbered (G14).
+    // Rule serve-with-quorum (G14).
     pub(crate) fn refuse_if_withdrawn(&self, id: RecordId) -> Result<()> {
         let host = self.host();
         let doubt = host.read_own_copies(id, CopyUse::Answer, host.cluster_time(), |_| ());

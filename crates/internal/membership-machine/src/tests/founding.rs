@@ -105,6 +105,17 @@ fn waits_for(node: &mut Node) -> String {
     node.machine.poll_progress(|| None).waits_for.unwrap()
 }
 
+/// Tests rule log-keeps-list (G17).
+#[test]
+fn nodes_that_need_a_quorum_found_with_two_thirds_of_their_seeds_or_with_their_list() {
+    for (silent, holds_list, founds) in [(1, false, true), (2, false, false), (5, true, true)] {
+        let answers = [vec![at("b"), at("c"), at("d")], vec![Silent; silent]].concat();
+        let mut node = start_by_default(&[Lists(answers)], &["c", "d"], false);
+        (node.needs_quorum, node.holds_list) = (true, holds_list);
+        assert_eq!(seconds_to_found(&mut node).is_some(), founds, "{silent} are silent");
+    }
+}
+
 #[test]
 fn evidence_holds_a_node_back_while_it_lasts() {
     for (lookups, remedy) in [

@@ -235,54 +235,41 @@ fn a_node_remembers_only_the_latest_failures() {
     assert!(!remembered.contains_key("n0:7"));
 }
 
-/// The silent members and seeds, and the size of the cluster.
-fn census(node: &mut Node) -> (usize, usize, usize) {
+/// Tests rule serve-with-quorum (G14).
+#[test]
+fn a_failed_member_counts_for_a_majority_until_an_operator_gives_it_up() {
+    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
+    fail(&mut node, "c");
     node.tick();
-    let census = node.machine.census();
-    (census.silent_members.len(), census.silent_seeds, census.size)
+    assert_eq!(node.machine.census().size, 3);
+    node.machine.give_up_missing_nodes();
+    assert_eq!(node.machine.census().size, 2);
 }
 
-/// Tests rule withdraw-when-outnumbered (G14).
+/// Tests rule regain-quorum (G16).
 #[test]
-fn an_ip_family_that_a_firewall_drops_adds_no_silent_nodes() {
-    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
-    node.tick();
-    fail(&mut node, "c");
-    let mut results = found(&[Lists(vec![at("a"), at("b"), Silent])]);
+fn no_such_name_is_an_answer_of_the_seeds_and_a_timeout_is_none() {
+    for (seeds, have_answered) in [
+        (vec![Lists(vec![at("a"), at("b"), Closed])], true),
+        (vec![Lookup::NoSuchName], true),
+        (vec![Fails], false),
+        (vec![Lists(vec![at("a"), Silent])], false),
+        (vec![Lists(vec![at("a"), at("b"), at("c")])], false),
+        (vec![], false),
+    ] {
+        let node = leader_of(&["a", "b"], &seeds);
+        let listing = node.machine.census().seeds;
+        assert_eq!(listing.have_all_answered, have_answered, "{listing:?}");
+    }
+}
+
+/// Tests rule regain-quorum (G16).
+#[test]
+fn an_ip_family_that_a_firewall_drops_is_not_silent() {
+    let mut node = leader_of(&["a", "b"], &listing(&["a", "b"]));
+    let mut results = found(&listing(&["a", "b"]));
     let dropped = (1..=3).map(|host| SocketAddr::from(([0x2001, 0xdb8, 0, 0, 0, 0, 0, host], 7)));
     results.resolved.get_mut("seed0:7").expect("the seed").extend(dropped);
     node.machine.handle_found(results);
-    assert_eq!(census(&mut node), (1, 0, 3));
-}
-
-/// Tests rule withdraw-when-outnumbered (G14).
-#[test]
-fn a_failed_member_is_silent_unless_its_machine_says_that_its_port_is_closed() {
-    let mut node = leader_of(&["a", "b", "c"], &listing(&["a", "b", "c"]));
-    fail(&mut node, "c");
-    let address = "192.0.2.3:7";
-    for (answer, cause, silent) in [(Silent, None, 1), (Closed, None, 0), (Closed, Some("IPv6"), 1)]
-    {
-        let mut found = found(&[Lists(vec![at("a"), at("b"), Silent])]);
-        found.record_lookup(address.to_owned(), Ok(vec![address.parse().unwrap()]));
-        found.record_answer(address.parse().unwrap(), answer, cause.map(Into::into));
-        node.machine.handle_found(found);
-        assert_eq!(census(&mut node), (silent, 0, 3), "{cause:?}");
-    }
-    node.machine.give_up_missing_nodes();
-    assert_eq!(census(&mut node), (0, 0, 2));
-}
-
-/// Tests rule withdraw-when-outnumbered (G14).
-#[test]
-fn a_seed_that_has_never_answered_is_silent_only_without_expect() {
-    for (is_expect_set, silent) in [(false, 2), (true, 0)] {
-        let seeds = [Lists(vec![at("a"), Silent, Silent, refused()])];
-        let settings = crate::Settings { expect: 1, is_expect_set, ..settings() };
-        let mut node = start_with(local("a"), settings, &seeds, &[]);
-        node.commit(&cluster(1, &["a"]));
-        assert_eq!(census(&mut node), (0, silent, 1));
-        node.machine.give_up_missing_nodes();
-        assert_eq!(census(&mut node), (0, 0, 1));
-    }
+    assert!(node.machine.census().seeds.have_all_answered);
 }

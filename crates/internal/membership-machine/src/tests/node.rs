@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::persistence::LogReport;
-use protocol::wire::WIRE_VERSION;
+use protocol::wire::WIRE_VERSION_MIN;
 use protocol::{Copies, MembershipCommand, MembershipState, View};
 use session::{Incarnation, Time};
 
@@ -25,6 +25,8 @@ pub(super) struct Node {
     pub(super) log_report: Option<LogReport>,
     pub(super) is_disk_busy: bool,
     pub(super) is_name_in_use: bool,
+    pub(super) needs_quorum: bool,
+    pub(super) holds_list: bool,
     /// The actions so far that have no immediate result.
     pub(super) actions: Vec<Action>,
     now: Duration,
@@ -58,6 +60,8 @@ impl Node {
             log_report: None,
             is_disk_busy: false,
             is_name_in_use: false,
+            needs_quorum: false,
+            holds_list: false,
             actions: Vec::new(),
             now: Duration::ZERO,
             peers: BTreeMap::new(),
@@ -137,8 +141,14 @@ impl Node {
         };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         let session_time = Time(millis(self.now));
-        let observed =
-            Observation { now: self.now, session_time, connections, ..Observation::default() };
+        let observed = Observation {
+            now: self.now,
+            session_time,
+            connections,
+            needs_quorum: self.needs_quorum,
+            holds_list: self.holds_list,
+            ..Observation::default()
+        };
         self.machine.observe(observed);
         for (name, peer) in self.peers.clone().into_iter().filter(|(_, it)| !it.is_held_up) {
             let Peer {
@@ -197,7 +207,7 @@ impl Peer {
 pub(crate) fn cluster(generation: u64, names: &[&str]) -> ClusterSnapshot {
     let mut state = MembershipState::new(16);
     let begin =
-        MembershipCommand::Begin { generation, copies: Copies::All, protocol: WIRE_VERSION };
+        MembershipCommand::Begin { generation, copies: Copies::All, protocol: WIRE_VERSION_MIN };
     state.apply(generation, &begin).unwrap();
     for name in names {
         apply(&mut state, &join(&local(name)));

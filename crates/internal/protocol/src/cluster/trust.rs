@@ -24,6 +24,7 @@ use crate::limits::{
     HEARTBEAT_MS, MERGE_WAIT_MS, NEIGHBOURS_PER_SIDE, PAUSE_MS, SUSPECT_MS, TICK_MS,
 };
 use crate::liveness::HEARTBEAT_LATE_MS;
+use crate::member_list::PeerNeed;
 use crate::membership::MemberName;
 
 /// Two heartbeats of a peer are at most this many milliseconds apart, unless one is lost. Both ends
@@ -48,7 +49,7 @@ pub enum ReasonToAsk {
 pub(crate) struct Trust {
     /// The other members that this node must reach, or it withdraws (rule G14). `None` unless it has
     /// clients without tokens.
-    needed_peers: Option<usize>,
+    peer_need: Option<PeerNeed>,
     /// True while this node refuses writes. The others may go on without it (rule V16).
     is_minority: bool,
     last_tick: Option<Time>,
@@ -98,7 +99,7 @@ impl Trust {
     }
 
     fn needs_peers(&self) -> bool {
-        self.needed_peers.is_some_and(|needed| needed > 0)
+        self.peer_need.as_ref().is_some_and(|need| !need.is_empty())
     }
 
     /// True if this node hears too few peers to go on serving.
@@ -120,7 +121,7 @@ impl Cluster {
     // --- what follows from the state ---
 
     /// Why a request must not be answered from the copies of this node, whatever its key.
-    // Rule withdraw-when-outnumbered (G14).
+    // Rule serve-with-quorum (G14).
     pub(crate) fn doubt(&self, has_token: bool, now: Time) -> Option<ReasonToAsk> {
         let trust = &self.trust;
         let is_guarded = !has_token && self.has_clients_without_tokens();
@@ -180,15 +181,22 @@ impl Cluster {
         self.trust.needs_peers() && self.trust.contact.is_some_and(is_no_later)
     }
 
-    /// The other owners that must have a write, because the others may go on without this node.
+    /// True if another owner must have a write, because the others may go on without this node.
     // Rule confirm-with-witness (C3).
-    pub(crate) fn needed_witnesses(&self) -> usize {
+    pub(crate) fn needs_witness(&self) -> bool {
         let trust = &self.trust;
-        if trust.is_minority || trust.lacks_peers() {
-            // Fewer may all be on the smaller side.
-            return trust.needed_peers.unwrap_or(0).max(1);
-        }
-        usize::from(trust.needs_peers() && trust.awaits_first_answer())
+        trust.is_minority
+            || trust.lacks_peers()
+            || trust.needs_peers() && trust.awaits_first_answer()
+    }
+
+    /// The peers that must have it too. Fewer may all be on a side without a quorum.
+    pub(crate) fn witness_need(&self) -> Option<&PeerNeed> {
+        self.peer_need().filter(|_| self.trust.is_minority || self.trust.lacks_peers())
+    }
+
+    pub(crate) const fn peer_need(&self) -> Option<&PeerNeed> {
+        self.trust.peer_need.as_ref()
     }
 
     pub(crate) fn needs_peers(&self) -> bool {
@@ -200,7 +208,7 @@ impl Cluster {
     }
 
     pub(crate) const fn has_clients_without_tokens(&self) -> bool {
-        self.trust.needed_peers.is_some()
+        self.trust.peer_need.is_some()
     }
 
     pub(crate) const fn is_minority(&self) -> bool {
@@ -251,8 +259,8 @@ impl Cluster {
         }
     }
 
-    pub(crate) const fn set_needed_peers(&mut self, needed_peers: usize) {
-        self.trust.needed_peers = Some(needed_peers);
+    pub(crate) fn set_peer_need(&mut self, need: PeerNeed) {
+        self.trust.peer_need = Some(need);
     }
 
     pub(crate) fn give_up_owner(&mut self, owner: Incarnation) {
@@ -306,7 +314,7 @@ impl Cluster {
         (is_beat || self.trust.is_silence) && self.review_contact(is_first.then_some(from), now)
     }
 
-    /// Call it when the links, the peers or their needed number have changed. Returns true if a
+    /// Call it when the links, the peers or the need for them have changed. Returns true if a
     /// silence has ended. The `newcomer` has made no writes during the silence.
     pub(crate) fn review_contact(&mut self, newcomer: Option<Incarnation>, now: Time) -> bool {
         self.update_contact();
@@ -393,20 +401,15 @@ impl Cluster {
         }
     }
 
-    /// The latest time since which one reachable peer has been heard, or as many as this node needs.
+    /// The latest time since which one reachable peer has been heard, or those that this node needs.
     /// In a large cluster only the neighbours send heartbeats, so they stand for all peers.
     fn last_contact(&self) -> Option<Time> {
+        let heard = |peer| self.peers.get(&peer).filter(|it| it.silent_since.is_none())?.heard;
         let peers = self.peers.len();
-        let neighbours = peers.min(2 * NEIGHBOURS_PER_SIDE);
-        let needed = self.trust.needed_peers.unwrap_or(0) * neighbours / peers;
-        let reachable = self.peers.values().filter(|peer| peer.silent_since.is_none());
-        let heard = reachable.filter_map(|peer| peer.heard);
-        if needed <= 1 {
-            return heard.max();
+        match self.trust.peer_need.as_ref().filter(|need| !need.is_empty()) {
+            Some(need) => need.met_since(heard, peers.min(2 * NEIGHBOURS_PER_SIDE), peers),
+            None => self.peers().filter_map(heard).max(),
         }
-        let mut heard = Vec::from_iter(heard);
-        heard.sort_unstable();
-        heard.into_iter().nth_back(needed - 1)
     }
 
     fn awaited_member(&self, peer: Incarnation) -> Option<&AwaitedMember> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{Incarnation, SKEW_MS_MAX, Time};
 
 use super::departed::DepartedMembers;
+use super::end::is_logout;
 use crate::event::{CommitOutcome, CommitReceipt, Event, Ticket};
 use crate::limits::{
     FORWARD_HOLD_MS, FORWARD_RETRY_MS, FORWARDED_COMMITS_MAX, FORWARDED_COMMITS_PER_PEER_MAX,
@@ -27,8 +28,10 @@ pub(crate) struct OutgoingCommit {
     /// The same, or when this process became a member again.
     pub(crate) began: Time,
     /// The only process that has the edits. Changes only after this process said that it did
-    /// nothing.
+    /// nothing, or for a logout.
     pub(crate) target: Option<Incarnation>,
+    /// True if an earlier target may have executed this logout.
+    pub(crate) was_taken_back: bool,
     /// When the owners were last probed.
     pub(crate) probed_at: Option<Time>,
     /// When it was first sent to the target, and when last.
@@ -66,7 +69,7 @@ impl OutgoingCommit {
 
     /// The outcome if this node gives up now.
     pub(crate) const fn failure(&self) -> CommitOutcome {
-        if self.target.is_some() {
+        if self.target.is_some() || self.was_taken_back {
             CommitOutcome::Unknown
         } else {
             CommitOutcome::Unavailable(UnavailableReason::NoCoordinator)
@@ -221,6 +224,7 @@ impl ForwardedCommits {
             added: began,
             began,
             target: None,
+            was_taken_back: false,
             probed_at: None,
             first_sent: Time(0),
             sent: Time(0),
@@ -243,6 +247,19 @@ impl ForwardedCommits {
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<OutgoingCommit> {
         self.outgoing.remove(&number)
+    }
+
+    /// Frees the logouts whose target `is_silent` for another owner: a second end changes nothing.
+    // Rule logout-outlasts-owner (F6).
+    pub(crate) fn take_back_logouts(&mut self, is_silent: impl Fn(Incarnation) -> bool, now: Time) {
+        for outgoing in self.outgoing.values_mut() {
+            let may_repeat = is_logout(&outgoing.commit) && outgoing.early_answer.is_none();
+            if may_repeat && outgoing.target.is_some_and(&is_silent) {
+                outgoing.was_taken_back = true;
+                outgoing.confirmed_by.clear();
+                outgoing.note_refused(now);
+            }
+        }
     }
 
     /// True if edits were sent to that process, which has not answered.

@@ -87,7 +87,11 @@ impl PendingCommit {
     // Rule confirm-with-witness (C3).
     pub(crate) fn lacks_witness(&self, key: SessionKey, quorum: Quorum<'_>) -> bool {
         let lacks_owner = || !quorum.progress(key, self.level, &self.acks).is_complete;
-        self.is_guarded && (self.acks.len() < quorum.witnesses || quorum.needs_all && lacks_owner())
+        let has = |peer| self.acks.iter().any(|(owner, _)| *owner == peer);
+        let lacks_peers =
+            || self.acks.is_empty() || quorum.witnesses.is_some_and(|it| !it.is_met_by(has));
+        self.is_guarded
+            && (quorum.needs_witness && lacks_peers() || quorum.needs_all && lacks_owner())
     }
 
     fn is_overdue(&self, key: SessionKey, quorum: Quorum<'_>, now: Time) -> bool {
@@ -365,7 +369,14 @@ mod tests {
 
     /// The quorum of process 1 in epoch 7.
     fn quorum(placement: &Placement) -> Quorum<'_> {
-        Quorum { placement, local: Incarnation(1), epoch: 7, witnesses: 0, needs_all: false }
+        Quorum {
+            placement,
+            local: Incarnation(1),
+            epoch: 7,
+            needs_witness: false,
+            witnesses: None,
+            needs_all: false,
+        }
     }
 
     fn done(answers: &[(Requester, CommitOutcome)]) -> Vec<(u64, u16)> {

@@ -4,6 +4,7 @@ use session::{Incarnation, SessionKey};
 
 use crate::ack::{Ack, AckReport};
 use crate::cluster::Cluster;
+use crate::member_list::PeerNeed;
 use crate::membership::Placement;
 
 /// How acknowledgements are counted: by the current view of this node (rule V3).
@@ -14,8 +15,10 @@ pub(crate) struct Quorum<'a> {
     pub(crate) local: Incarnation,
     /// The current epoch. Acknowledgements from a later one do not count yet (rule V2).
     pub(crate) epoch: u64,
-    /// The other owners that must have a guarded commit (rule C3).
-    pub(crate) witnesses: usize,
+    /// True if another owner must have a guarded commit (rule C3).
+    pub(crate) needs_witness: bool,
+    /// The peers that must have it too.
+    pub(crate) witnesses: Option<&'a PeerNeed>,
     /// True if all owners must have it too: this node cannot tell whether one still trusts its copy.
     pub(crate) needs_all: bool,
 }
@@ -36,7 +39,8 @@ impl<'a> Quorum<'a> {
             placement,
             local,
             epoch: view.epoch,
-            witnesses: cluster.needed_witnesses(),
+            needs_witness: cluster.needs_witness(),
+            witnesses: cluster.witness_need(),
             needs_all: cluster.lacks_peers(),
         }
     }
@@ -118,7 +122,8 @@ mod tests {
             placement: &placement,
             local: Incarnation(1),
             epoch: 7,
-            witnesses: 0,
+            needs_witness: false,
+            witnesses: None,
             needs_all: false,
         };
         let acks: Vec<(Incarnation, u64)> = acks

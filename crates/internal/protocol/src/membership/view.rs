@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use session::{Incarnation, Slot};
 use smol_str::SmolStr;
 
-use crate::wire_version::WIRE_VERSION;
+use crate::wire_version::{WIRE_VERSION, WIRE_VERSION_MIN};
 
 /// Name of a member, from its certificate; stable across restarts. Writes are identified by
 /// [`Incarnation`], not by name.
@@ -158,7 +158,7 @@ impl View {
         let layouts = vec![Layout { epoch: 1, copies, members: members.clone() }];
         let losses = BTreeMap::new();
         let absent = Vec::new();
-        let protocol = WIRE_VERSION;
+        let protocol = WIRE_VERSION_MIN;
         Self { generation: 0, epoch: 1, members, layouts, losses, absent, protocol }
     }
 

@@ -30,7 +30,8 @@ impl Node {
     /// The process of `peer` has certainly ended, so it can tell neither the outcome of its commits
     /// nor its writes.
     // Rule ended-executor (F4).
-    pub fn handle_ended(&mut self, peer: Incarnation) {
+    pub fn handle_ended(&mut self, peer: Incarnation, now: Time) {
+        self.forwarded_commits.take_back_logouts(|target| target == peer, now);
         let answers = self.forwarded_commits.give_up(|outgoing| outgoing.target == Some(peer));
         self.events.extend(answers);
         self.cluster.note_ended(peer);
@@ -54,6 +55,9 @@ impl Node {
 
     pub(super) fn tick_forwarded_commits(&mut self, now: Time) {
         self.forwarded_commits.handle_tick(now);
+        if self.cluster.is_member() {
+            self.forwarded_commits.take_back_logouts(|it| !self.cluster.is_reachable(it), now);
+        }
         for number in self.forwarded_commits.numbers() {
             self.advance_forward(number, now);
         }
@@ -267,7 +271,11 @@ impl Node {
     }
 
     fn refuse_forward(&mut self, number: u64, reason: UnavailableReason) {
-        self.finish_forward(number, CommitOutcome::Unavailable(reason));
+        let outcome = match self.forwarded_commits.get(number) {
+            Some(outgoing) if outgoing.was_taken_back => CommitOutcome::Unknown,
+            Some(_) | None => CommitOutcome::Unavailable(reason),
+        };
+        self.finish_forward(number, outcome);
     }
 
     pub(super) fn handle_forwarded(

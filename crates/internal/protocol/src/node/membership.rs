@@ -90,9 +90,13 @@ impl Node {
         self.cluster.handle_removal();
         self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
-        // Rule confirm-with-witness (C3): the others go on without this node.
+        // Rule confirm-with-witness (C3): the others go on without this node, and perhaps without
+        // the owners that have acknowledged.
+        let needs_peers = self.cluster.needs_peers();
         let quorum = Quorum {
-            witnesses: usize::from(self.cluster.needs_peers()),
+            needs_witness: needs_peers,
+            witnesses: self.cluster.peer_need(),
+            needs_all: needs_peers,
             ..Quorum::of(&self.cluster)
         };
         let written = self.pending_commits.expire(now, quorum, |_, _| true);

@@ -3,7 +3,6 @@
 use session::{Incarnation, SessionKey, Slot, Time, VersionVector};
 
 use super::Node;
-use crate::event::TrustChange;
 use crate::limits::{LIST_KEYS_MAX, NEED_KEYS_MAX};
 use crate::message::{Lane, Message, Supply};
 use crate::numbers::Number;
@@ -28,7 +27,7 @@ impl Node {
                     if self.catches_up_by(round) && self.cluster.awaits_comparison_with(peer) {
                         self.cluster.stop_awaiting(peer);
                         let name = self.cluster.view.name_of(peer).cloned();
-                        self.report_trust(TrustChange::GaveUp(Vec::from_iter(name)));
+                        self.report_given_up(Vec::from_iter(name));
                     }
                 }
             }

@@ -7,6 +7,8 @@ use super::Node;
 use crate::cluster::ReasonToAsk;
 use crate::event::{Event, TrustChange};
 use crate::liveness::{ClockState, HEARTBEAT_LATE_MS};
+use crate::member_list::PeerNeed;
+use crate::membership::MemberName;
 use crate::message::Lane;
 use crate::store::Store;
 use crate::unavailable::Claim;
@@ -125,11 +127,11 @@ impl Node {
         self.cluster.give_up_owner(owner);
     }
 
-    /// This node serves clients that have no tokens, and withdraws unless it reaches this many other
+    /// This node serves clients that have no tokens, and withdraws unless it reaches these other
     /// members.
-    // Rule withdraw-when-outnumbered (G14).
-    pub fn handle_needed_peers(&mut self, needed_peers: usize, now: Time) {
-        self.cluster.set_needed_peers(needed_peers);
+    // Rule serve-with-quorum (G14).
+    pub fn handle_peer_need(&mut self, need: PeerNeed, now: Time) {
+        self.cluster.set_peer_need(need);
         self.review_contact(now);
     }
 
@@ -173,7 +175,10 @@ impl Node {
             self.pending_reads.postpone(pause_ms, now);
         }
         self.pending_commits.wait_anew(now.plus(self.options.guarded_wait_ms()));
-        self.report_trust(TrustChange::Resumed);
+        // All shards notice the same pause.
+        if self.options.shard == 0 {
+            self.events.push_back(Event::Trust(TrustChange::Resumed));
+        }
     }
 
     /// Compares also with peers that share no slot, to learn whether this node is still a member.
@@ -192,15 +197,13 @@ impl Node {
         let expects_merge = now < self.outside_holders.other_cluster_until;
         let given_up = self.cluster.give_up_silent_members(expects_merge, now);
         if !given_up.is_empty() {
-            self.report_trust(TrustChange::GaveUp(given_up));
+            self.report_given_up(given_up);
         }
     }
 
-    /// All shards see the same, so the first one reports it.
-    pub(super) fn report_trust(&mut self, change: TrustChange) {
-        if self.options.shard == 0 {
-            self.events.push_back(Event::Trust(change));
-        }
+    /// Each shard compares by itself, so this may be the only one that gives these members up.
+    pub(super) fn report_given_up(&mut self, members: Vec<MemberName>) {
+        self.events.push_back(Event::Trust(TrustChange::GaveUp(members)));
     }
 
     /// A silence or a refusal has ended. Comparisons that began earlier may miss the writes of that

@@ -1,9 +1,12 @@
 //! Which processes wrote a log, and with whom they ran last.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::processes::{Processes, processes_of};
 use crate::limits::LOG_STARTS_MAX;
+use crate::member_list::{ListState, MemberList};
 use crate::membership::View;
 
 /// What a log says about itself. It is part of the format of logs, and of a message.
@@ -30,6 +33,22 @@ pub struct LoggedView {
 }
 
 impl LogHistory {
+    /// The list of members that this log stands for. `saved` is a list beside it, with the start number
+    /// of its writer. If a later process has logged a view and saved no list, that view is the list.
+    // Rule log-keeps-list (G17).
+    #[must_use]
+    pub fn last_list(&self, saved: Option<(u64, ListState)>) -> Option<ListState> {
+        let view = self.view.as_ref()?;
+        let position = |writer: u64| self.starts.iter().position(|start| *start == writer);
+        if let Some((writer, state)) = saved
+            && position(writer).is_some_and(|saved| Some(saved) >= position(view.writer))
+        {
+            return Some(state);
+        }
+        let names = BTreeSet::from_iter(view.members.values().cloned());
+        Some(MemberList::of_names(view.epoch, names).into())
+    }
+
     /// Another process writes this log from now on.
     pub(super) fn note_start(&mut self, start: u64) {
         if self.starts.len() >= LOG_STARTS_MAX {
@@ -103,6 +122,18 @@ mod tests {
         view.members[0].leaving = false;
         log.note_view(&view);
         assert_eq!(members(&log), [1]);
+    }
+
+    /// Tests rule log-keeps-list (G17): a release without lists may have run in between.
+    #[test]
+    fn a_saved_list_counts_unless_a_later_process_has_logged_a_view() {
+        let saved = ListState::from(MemberList::of_names(9, ["saved".into()]));
+        let mut log = history(1, &agreed(5, &[&[1, 2]]));
+        log.note_start(2);
+        assert_eq!(log.last_list(Some((1, saved.clone()))), Some(saved.clone()));
+        log.note_view(&agreed(6, &[&[2, 3, 4]]));
+        let of_view = log.last_list(Some((1, saved))).expect("the log has a view");
+        assert_eq!((of_view.settled.number, of_view.settled.members.len()), (6, 3));
     }
 
     #[test]

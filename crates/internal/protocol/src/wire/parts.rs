@@ -4,7 +4,7 @@
 //! encoded [`Frame::Envelope`](super::Frame::Envelope). The sender queues all parts at once, so they
 //! follow each other on their lane.
 
-use super::{ENVELOPE, LAST_PART, PART, WIRE_VERSION, WireError};
+use super::{ENVELOPE, LAST_PART, PART, WIRE_VERSION_MIN, WireError};
 use crate::codec;
 use crate::limits::{LONG_MESSAGE_BYTES_MAX, PART_BYTES_MAX};
 use crate::message::Envelope;
@@ -34,7 +34,7 @@ impl Assembler {
             return Ok(None);
         }
         let mut bytes = std::mem::take(&mut self.bytes);
-        let [WIRE_VERSION, kind @ (PART | LAST_PART), content @ ..] = part else {
+        let [WIRE_VERSION_MIN, kind @ (PART | LAST_PART), content @ ..] = part else {
             return Err(WireError::Undecodable);
         };
         if bytes.len() + content.len() > LONG_MESSAGE_BYTES_MAX {
@@ -45,7 +45,7 @@ impl Assembler {
             self.bytes = bytes;
             return Ok(None);
         }
-        let [WIRE_VERSION, ENVELOPE, body @ ..] = bytes.as_slice() else {
+        let [WIRE_VERSION_MIN, ENVELOPE, body @ ..] = bytes.as_slice() else {
             return Err(WireError::Undecodable);
         };
         // A batch of this length never has the compact form.
@@ -75,7 +75,7 @@ pub fn split(frame: &[u8]) -> Vec<Vec<u8>> {
     let mut chunks = frame.chunks(PART_BYTES_MAX).peekable();
     while let Some(chunk) = chunks.next() {
         let kind = if chunks.peek().is_some() { PART } else { LAST_PART };
-        parts.push([&[WIRE_VERSION, kind], chunk].concat());
+        parts.push([&[WIRE_VERSION_MIN, kind], chunk].concat());
     }
     parts
 }
@@ -99,17 +99,17 @@ mod tests {
         let mut bytes = vec![0; LONG_MESSAGE_BYTES_MAX];
         bytes.pop();
         let mut assembler = Assembler { bytes, is_dropping: false };
-        assert_eq!(assembler.handle_part(&[WIRE_VERSION, PART, 0]), Ok(None));
-        assert_eq!(assembler.handle_part(&[WIRE_VERSION, PART, 0]), Err(WireError::TooLong));
+        assert_eq!(assembler.handle_part(&[WIRE_VERSION_MIN, PART, 0]), Ok(None));
+        assert_eq!(assembler.handle_part(&[WIRE_VERSION_MIN, PART, 0]), Err(WireError::TooLong));
         assert_eq!(assembler.bytes.capacity(), 0);
     }
 
     #[test]
     fn the_rest_of_a_dropped_message_takes_no_memory() {
         let mut assembler = Assembler::default();
-        assembler.drop_part(&[WIRE_VERSION, PART, 0]);
+        assembler.drop_part(&[WIRE_VERSION_MIN, PART, 0]);
         for (kind, kept) in [(PART, 0), (LAST_PART, 0), (PART, 1)] {
-            assert_eq!(assembler.handle_part(&[WIRE_VERSION, kind, 0]), Ok(None));
+            assert_eq!(assembler.handle_part(&[WIRE_VERSION_MIN, kind, 0]), Ok(None));
             assert_eq!(assembler.bytes.len(), kept);
         }
     }

@@ -191,6 +191,38 @@ fn edits_avoid_an_owner_that_has_left_the_fetch_unanswered() {
     }
 }
 
+/// Tests rule owners-write (N2): the read asks only the last writer, so it cannot show that the first
+/// owner has just stopped.
+#[test]
+fn edits_go_to_the_owner_that_the_fetch_has_asked() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    let context = net.write(1, key, "before it").version;
+    net.inject(0, 2, Message::Pull);
+    net.crash(0);
+    net.open(2, key, Some(context.clone()));
+    net.commit(2, Commit { context, ..net.edits(2, key, vec![set("register", "after it")]) });
+    assert_eq!(net.register(1, key, "register"), "after it");
+}
+
+/// Tests rule logout-outlasts-owner (F6).
+#[test]
+fn a_logout_goes_to_another_owner_if_its_executor_stops() {
+    for is_port_closed in [false, true] {
+        let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+        net.lose(is_forward);
+        let ticket = net.ask(2, net.end(0, key, Ack::One));
+        net.run_until("it is forwarded", |net| net.count(is_forward) > 0);
+        let (executor, now) = (net.incarnation(0), net.time(2));
+        net.crash(0);
+        net.lose_nothing();
+        if is_port_closed {
+            net.drive(2, |node| node.handle_ended(executor, now));
+        }
+        net.done(2, ticket);
+        assert!(net.has_ended(1, key));
+    }
+}
+
 /// Tests rule owners-write (N2): during a transition, a read asks several owners at once, and ends
 /// before the silence of one of them is unusual.
 #[test]

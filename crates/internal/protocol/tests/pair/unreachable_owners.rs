@@ -233,9 +233,10 @@ fn a_write_stops_waiting_for_an_owner_whose_process_has_ended() {
         |net: &Net| Vec::from_iter(net.node(2).overdue_peers(net.time(2)).map(|it| it.process));
     assert_eq!(silent(&net), []);
     net.run_until("its silence is noticed", |net| silent(net) == [owner]);
-    net.drive(2, |node| node.handle_ended(backup));
+    let now = net.time(2);
+    net.drive(2, |node| node.handle_ended(backup, now));
     assert_eq!(silent(&net), [owner]);
-    net.drive(2, |node| node.handle_ended(owner));
+    net.drive(2, |node| node.handle_ended(owner, now));
     assert_eq!(silent(&net), []);
     assert_eq!(net.outcome(2, ticket), CommitOutcome::Unknown);
 }

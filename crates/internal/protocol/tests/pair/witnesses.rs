@@ -4,7 +4,9 @@ use protocol::limits::{
     FORWARD_RETRY_MS, HEARD_OWNER_WAIT_MS, HEARTBEAT_MS, STALLED_MS, SUSPECT_MS, TICK_MS,
     WITNESS_WAIT_MS,
 };
-use protocol::{Ack, Commit, CommitOutcome, Message, OpenOutcome, Ticket, UnavailableReason};
+use protocol::{
+    Ack, Commit, CommitOutcome, Message, OpenOutcome, PeerNeed, Ticket, UnavailableReason,
+};
 use session::{Edit, SessionKey};
 
 use crate::support::membership::few_shards;
@@ -24,7 +26,10 @@ fn guarded(count: usize) -> Net {
 
 fn need_peers(net: &mut Net, host: usize, peers: usize) {
     let now = net.now;
-    net.drive(host, |node| node.handle_needed_peers(peers, now));
+    net.drive(host, |node| {
+        let members = node.view().members.iter().filter_map(|member| member.incarnation);
+        node.handle_peer_need(PeerNeed::any_of(members, peers), now);
+    });
 }
 
 fn write(net: &mut Net, host: usize) -> Ticket {
@@ -163,8 +168,8 @@ fn a_write_waits_for_a_suspected_owner_that_was_just_heard() {
         net.run_ms(HEARTBEAT_MS);
         net.set_link(0, 1, false);
         if has_ended {
-            let owner = net.incarnation(0);
-            net.drive(1, |node| node.handle_ended(owner));
+            let (owner, now) = (net.incarnation(0), net.time(1));
+            net.drive(1, |node| node.handle_ended(owner, now));
         }
         let ticket = write(&mut net, 1);
         net.run_ms(2 * TICK_MS);
@@ -337,7 +342,7 @@ fn the_death_of_the_only_other_owner_fails_no_write() {
     }
 }
 
-/// Tests rule withdraw-when-outnumbered (G14).
+/// Tests rule serve-with-quorum (G14).
 #[test]
 fn the_smaller_side_answers_no_read_without_a_token() {
     for (count, side) in [(3, 1), (5, 2)] {
@@ -364,4 +369,24 @@ fn a_node_compares_with_no_peer_that_it_suspects() {
     net.log.clear();
     net.inject(0, 1, Message::Root { round: 99, root: protocol::Digest::default() });
     assert!(net.log.is_empty(), "{:?}", net.log);
+}
+
+/// Tests rule confirm-with-witness (C3): two of five are cut off, and learn of their removal first.
+#[test]
+fn a_removed_node_confirms_no_write_that_only_its_own_side_has() {
+    let mut net = Net::agreed(5, 5, 0);
+    net.create(0, key(1));
+    net.settle();
+    (0..5).for_each(|host| need_peers(&mut net, host, 2));
+    net.run_ms(HEARTBEAT_MS);
+    for other in 2..5 {
+        net.cut(0, other);
+        net.cut(1, other);
+    }
+    let ticket = write(&mut net, 0);
+    net.run_ms(ACK_TIMEOUT_MS);
+    assert!(is_waiting(&net, 0, ticket));
+    let now = net.time(0);
+    net.drive(0, |node| node.handle_removal(now));
+    assert_eq!(net.outcome(0, ticket), CommitOutcome::Unknown);
 }

@@ -5,7 +5,8 @@ use std::num::NonZeroU16;
 use protocol::wire::{Frame, Hello, Publication};
 use protocol::{
     Ack, AckReport, Batch, Commit, CommitOutcome, CommitReceipt, Copies, DeltaRefusal, Digest,
-    Envelope, Heartbeat, KeyRange, Lifecycle, MemoryPressure, Message, Supply, UserSession,
+    Envelope, Heartbeat, KeyRange, Lifecycle, ListReport, ListStanding, ListState, ListedMember,
+    MemberList, MemberName, MemoryPressure, Message, Supply, UserSession,
 };
 use session::{
     AttributeKind, AttributeName, Delta, DeltaBody, Edit, EditError, EncodedValue, EndReason,
@@ -240,7 +241,24 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.extend(key_frames());
     frames.extend(confirmation_frames());
     frames.extend(operator_frames());
+    frames.push(("list-report".to_owned(), Frame::ListReport(Box::new(list_report()))));
     frames
+}
+
+pub(crate) fn list_report() -> ListReport {
+    let member = |name: &str, address: &str| ListedMember {
+        name: MemberName(name.into()),
+        address: address.into(),
+        needs_quorum: true,
+        was_seed: false,
+    };
+    let state = ListState {
+        settled: MemberList { number: 3, members: vec![member("a", "a:1")] },
+        proposed: vec![MemberList { number: 4, members: vec![member("b", "b:1")] }],
+        yields_to: vec![member("c", "c:1")],
+    };
+    let standing = ListStanding::Held;
+    ListReport { state: Some(state), standing, address: "a:1".into(), needs_quorum: true }
 }
 
 /// A batch with deltas of each kind.

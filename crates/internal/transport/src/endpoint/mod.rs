@@ -34,6 +34,7 @@ use crate::link::lane::Lane;
 use crate::link::pair::Peer;
 use crate::name::{ClusterName, NodeName};
 use crate::operators::{OperatorQueue, Operators};
+use crate::probe::{Obstacle, Probes};
 use crate::tls::Settings;
 use crate::tls::identity::{Holder, Identity};
 use crate::tls::problem::CertificateProblem;
@@ -137,6 +138,7 @@ pub(crate) struct Shared {
     pub(crate) operator_queue: OperatorQueue,
     inboxes: Inboxes,
     pub(crate) meters: Arc<Meters>,
+    probes: Arc<Probes>,
     refusal_log: RefusalLog,
     stopping: watch::Sender<bool>,
 }
@@ -172,7 +174,8 @@ impl Endpoint {
         }
         let meters = Arc::new(Meters::default());
         let settings = Settings::new(&config.identity, &config.limits).map_err(TlsError::from)?;
-        let endpoint = listen(&config, &settings, meters.clone())?;
+        let probes = Arc::<Probes>::default();
+        let endpoint = listen(&config, &settings, meters.clone(), probes.clone())?;
         let address = config.listen;
         let local_addr =
             endpoint.local_addr().map_err(|source| StartError::Listen { address, source })?;
@@ -197,6 +200,7 @@ impl Endpoint {
             operator_queue: OperatorQueue::new(),
             inboxes: inboxes.clone(),
             meters,
+            probes,
             refusal_log: RefusalLog::default(),
             stopping: watch::Sender::new(false),
         });
@@ -206,6 +210,12 @@ impl Endpoint {
         let endpoint = Self { _guard: Arc::new(StopOnDrop(shared.clone())), shared };
         endpoint.set_peers(config.peers);
         Ok((endpoint, inboxes.0.iter().cloned().map(|inbox| Events { inbox }).collect()))
+    }
+
+    /// Sends datagrams to an address until the system reports an error. Never completes if they
+    /// arrive, or are dropped silently.
+    pub async fn probe(&self, address: SocketAddr) -> Obstacle {
+        self.shared.probes.probe(address).await
     }
 
     /// The local address of the socket.
@@ -378,6 +388,7 @@ fn listen(
     config: &EndpointConfig,
     settings: &Settings,
     meters: Arc<Meters>,
+    probes: Arc<Probes>,
 ) -> Result<quinn::Endpoint, StartError> {
     let address = config.listen;
     let failed = |source| StartError::Listen { address, source };
@@ -394,7 +405,7 @@ fn listen(
     quic.cid_generator(move || Box::new(socket::connection_ids(id_key)));
     let runtime = Arc::new(TokioRuntime);
     let socket = socket::bind(address)?;
-    let socket = Arc::new(CountingSocket::new(socket, id_key, meters));
+    let socket = Arc::new(CountingSocket::new(socket, id_key, meters, probes));
     let server = Some(settings.server.clone());
     quinn::Endpoint::new_with_abstract_socket(quic, server, socket, runtime).map_err(failed)
 }

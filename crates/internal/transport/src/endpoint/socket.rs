@@ -19,6 +19,7 @@ use crate::error::StartError;
 use crate::limits::{
     DATAGRAMS_AT_ONCE_MAX, RECEIVE_BUFFERS_MAX, RECEIVED_AT_ONCE_MAX, SOCKET_BUFFER_BYTES,
 };
+use crate::probe::Probes;
 
 /// False on a simulated network, where the runtime of an endpoint must not wait for I/O.
 pub fn uses_system_sockets() -> bool {
@@ -132,16 +133,22 @@ pub(crate) fn connection_ids(key: u64) -> HashedConnectionIdGenerator {
     HashedConnectionIdGenerator::from_key(key)
 }
 
-/// A socket that counts datagrams, bytes and stray datagrams.
+/// A socket that counts datagrams, bytes and stray datagrams, and lets probes go ahead of them.
 pub(crate) struct CountingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     ids: HashedConnectionIdGenerator,
     meters: Arc<Meters>,
+    probes: Arc<Probes>,
 }
 
 impl CountingSocket {
-    pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, key: u64, meters: Arc<Meters>) -> Self {
-        Self { inner, ids: connection_ids(key), meters }
+    pub(crate) fn new(
+        inner: Arc<dyn AsyncUdpSocket>,
+        key: u64,
+        meters: Arc<Meters>,
+        probes: Arc<Probes>,
+    ) -> Self {
+        Self { inner, ids: connection_ids(key), meters, probes }
     }
 }
 
@@ -157,6 +164,7 @@ impl AsyncUdpSocket for CountingSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        self.probes.escort(transmit.destination);
         self.inner.try_send(transmit)?;
         add(&self.meters.datagrams_sent, datagrams(transmit.contents.len(), transmit.segment_size));
         add(&self.meters.bytes_sent, transmit.contents.len());
@@ -237,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn bound_received_at_once_max() {
         let system = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let socket = CountingSocket::new(system.clone(), 0, Arc::default());
+        let socket = CountingSocket::new(system.clone(), 0, Arc::default(), Arc::default());
         let room = socket.max_receive_segments() * usize::from(DATAGRAM_BYTES_MAX);
         assert!(room < 2 * (64 << 10), "{room}");
         assert!(room >= 64 << 10 || system.max_receive_segments() == 1, "{room}");
@@ -247,7 +255,8 @@ mod tests {
     async fn bound_receive_buffers_max() {
         const SENT: usize = RECEIVE_BUFFERS_MAX + 1;
         let loopback = (Ipv4Addr::LOCALHOST, 0);
-        let socket = CountingSocket::new(bind(loopback.into()).unwrap(), 0, Arc::default());
+        let socket =
+            CountingSocket::new(bind(loopback.into()).unwrap(), 0, Arc::default(), Arc::default());
         let sender = std::net::UdpSocket::bind(loopback).unwrap();
         for _ in 0..SENT {
             sender.send_to(b"x", socket.local_addr().unwrap()).unwrap();

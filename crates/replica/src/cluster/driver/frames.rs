@@ -70,6 +70,9 @@ impl Driver {
             (Ok(Frame::Profile(profile)), transport::Lane::Control) => {
                 self.handle_profile(peer, *profile);
             }
+            (Ok(Frame::ListReport(report)), transport::Lane::Control) => {
+                self.handle_list_report(peer, *report);
+            }
             (Ok(Frame::MembershipMessage(message)), transport::Lane::Control)
                 if self.membership_events.is_some() =>
             {
@@ -93,7 +96,8 @@ impl Driver {
                     | Frame::Envelope(_)
                     | Frame::MembershipMessage(_)
                     | Frame::Publication(_)
-                    | Frame::Profile(_),
+                    | Frame::Profile(_)
+                    | Frame::ListReport(_),
                 ),
                 _,
             ) => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use membership_machine::MembershipMessage;
 use protocol::limits::NEIGHBOURS_PER_SIDE;
-use protocol::wire::Frame;
+use protocol::wire::{Frame, Hello};
 use protocol::{ClockState, Node, View, neighbours};
 use session::{Incarnation, Time};
 use transport::NodeName;
@@ -19,7 +19,8 @@ use crate::limits::SHARDS;
 
 impl Driver {
     /// A peer has connected, and its handshake was accepted.
-    pub(crate) fn handle_up(&self, peer: &NodeName, announced: Incarnation) {
+    pub(crate) fn handle_up(&self, peer: &NodeName, hello: &Hello) {
+        let announced = hello.incarnation;
         self.with_cluster(|cluster, now| {
             let name = member_name(peer);
             let incarnation = if self.peers.is_fixed() {
@@ -34,23 +35,27 @@ impl Driver {
             self.peers.set_incarnation(peer, incarnation);
             if let Some(incarnation) = incarnation {
                 cluster.liveness.handle_up(&name, incarnation, now);
-                cluster.note_running(&name);
+                self.fencing().handle_running(&name);
             }
             self.profiles.lock().forget(&name);
+            self.fencing().handle_up(name.clone(), hello.has_lists());
             cluster.connections.insert(name, ConnectedProcess { announced, incarnation });
-            // Under the lock, so that the profile precedes the first status.
+            // Under the lock, so that the profile and the list precede the first status and heartbeat.
             self.send_profiles(cluster);
+            self.review_fencing(cluster, now);
         });
         self.notify_membership(MembershipEvent::Connected(peer.clone()));
     }
 
     /// The connection with a peer has ended.
     pub(crate) fn handle_down(&self, peer: &NodeName) {
-        self.with_cluster(|cluster, _| {
+        self.with_cluster(|cluster, now| {
             let name = member_name(peer);
             cluster.connections.remove(&name);
+            self.fencing().handle_down(&name);
             self.profiles.lock().forget(&name);
             cluster.liveness.handle_down(&name);
+            self.review_fencing(cluster, now);
         });
         self.notify_membership(MembershipEvent::Disconnected(peer.clone()));
     }
@@ -89,7 +94,7 @@ impl Driver {
                 None => {}
             }
             self.match_connections(cluster, now);
-            self.review_withdrawal(cluster, now);
+            self.review_fencing(cluster, now);
         });
         self.log_catch_up();
         self.update_synced();
@@ -141,7 +146,10 @@ impl Driver {
                 self.peers.set_incarnation(&peer, incarnation);
             }
             match incarnation {
-                Some(incarnation) => liveness.handle_up(name, incarnation, now),
+                Some(incarnation) => {
+                    liveness.handle_up(name, incarnation, now);
+                    self.fencing().handle_running(name);
+                }
                 None => liveness.handle_down(name),
             }
         }

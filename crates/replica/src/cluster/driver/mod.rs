@@ -8,6 +8,7 @@ mod commands;
 mod create;
 mod ended_peers;
 mod ends;
+mod fencing;
 mod frames;
 mod idle;
 #[cfg(feature = "keyspace")]
@@ -25,7 +26,6 @@ mod surplus;
 mod tick;
 mod time;
 mod unavailable;
-mod withdrawal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -37,7 +37,8 @@ use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
-    Event, Lane, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit, send_in_order,
+    Event, Lane, ListState, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
+    send_in_order,
 };
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -46,6 +47,8 @@ use transport::{Endpoint, NodeName};
 pub(crate) use self::commands::IfWithdrawn;
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
+use self::fencing::SharedFencing;
+pub(crate) use self::fencing::withdrawn_message;
 use self::idle::IdlePeriod;
 use self::pause_recovery::PauseRecovery;
 pub(crate) use self::profiles::PROFILE_INTERVAL;
@@ -55,8 +58,6 @@ pub(crate) use self::session_events::Report;
 use self::shard::{Output, Shard};
 pub(crate) use self::surplus::EVICTED;
 pub(crate) use self::tick::FULL;
-use self::withdrawal::SharedWithdrawal;
-pub(crate) use self::withdrawal::withdrawn_message;
 use crate::cluster::clock::Clock;
 use crate::cluster::meters::Meters;
 use crate::cluster::peer_quota::PeerQuota;
@@ -83,7 +84,7 @@ pub(crate) struct Driver {
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
     profiles: Mutex<Profiles>,
-    withdrawal: SharedWithdrawal,
+    fencing: SharedFencing,
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<Arc<LogControl>>,
@@ -92,6 +93,8 @@ pub(crate) struct Driver {
     standing: watch::Sender<Standing>,
     /// Why a request was last answered "unavailable", and when.
     last_unavailable: Mutex<Option<unavailable::FailedRequest>>,
+    /// The members that a shard has last given up, and when that was logged.
+    last_given_up: Mutex<Option<(Vec<MemberName>, tokio::time::Instant)>>,
     /// True once all shards have caught up with the other members.
     synced: watch::Sender<bool>,
     /// How many shards have caught up with the layout of each epoch.
@@ -128,6 +131,13 @@ pub(crate) struct Driver {
     unreported_lost_slots: AtomicUsize,
 }
 
+/// What a starting process has found in its folder.
+pub(crate) struct Loaded {
+    pub(crate) log: Arc<LogControl>,
+    pub(crate) shards: Vec<Node>,
+    pub(crate) list: Option<ListState>,
+}
+
 /// Events for the membership task.
 #[derive(Debug)]
 pub(crate) enum MembershipEvent {
@@ -148,15 +158,19 @@ impl Driver {
         endpoint: Endpoint,
         membership_events: Option<mpsc::Sender<MembershipEvent>>,
         config: &Config,
-        loaded: Option<(Arc<LogControl>, Vec<Node>)>,
+        loaded: Option<Loaded>,
     ) -> Self {
-        let (log, nodes) = loaded.unzip();
+        let (log, nodes, list) = match loaded {
+            Some(Loaded { log, shards, list }) => (Some(log), Some(shards), list),
+            None => (None, None, None),
+        };
         let empty = |shard| Node::before_join(Options { shard, ..options.clone() });
         let mut nodes = nodes.unwrap_or_else(|| (0..SHARDS).map(empty).collect());
         let profiles = Profiles::new(&options, config);
         for node in &mut nodes {
             node.handle_user_limit(profiles.applied_limit(), clock.now());
         }
+        let fencing = SharedFencing::new(config, &peers, list);
         let driver = Self {
             shards: nodes.into_iter().map(Shard::new).map(Mutex::new).collect(),
             unrestored: Mutex::default(),
@@ -168,11 +182,12 @@ impl Driver {
             endpoint,
             peers,
             profiles: Mutex::new(profiles),
-            withdrawal: SharedWithdrawal::new(config),
+            fencing,
             meters: Meters::default(),
             log,
             standing: watch::Sender::default(),
             last_unavailable: Mutex::default(),
+            last_given_up: Mutex::default(),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
             logged_sources: Mutex::default(),

@@ -45,7 +45,7 @@ impl Driver {
             }
             // The next connection starts with a clean record.
             lost.iter().for_each(|name| cluster.liveness.handle_down(name));
-            self.review_withdrawal(cluster, now);
+            self.review_fencing(cluster, now);
         });
         for name in lost {
             if let Ok(peer) = name.0.parse() {

@@ -16,6 +16,9 @@ use crate::config::shared;
 /// `/health` names the cause of a 503 for this time at most: longer than the interval of a probe.
 const REASON_SHOWN: Duration = Duration::from_secs(15);
 
+/// Shards that give the same members up within this time share one line in the log.
+const SAME_WAIT: Duration = Duration::from_secs(1);
+
 /// A request that got 503 on a ready node.
 #[derive(Clone, Copy)]
 pub(super) struct FailedRequest {
@@ -134,6 +137,11 @@ impl Driver {
         match change {
             TrustChange::Resumed => self.note_resumed(Instant::now()),
             TrustChange::GaveUp(members) => {
+                let mut last = self.last_given_up.lock();
+                if last.as_ref().is_some_and(|(it, at)| *it == members && at.elapsed() < SAME_WAIT)
+                {
+                    return;
+                }
                 let names =
                     Vec::from_iter(members.iter().map(|it| it.0.escape_debug().to_string()));
                 tracing::warn!(
@@ -141,6 +149,7 @@ impl Driver {
                      any writes that only those members have",
                     names.join(", ")
                 );
+                *last = Some((members, Instant::now()));
             }
         }
     }

@@ -129,7 +129,6 @@ async fn search(
             resolved_at = Instant::now();
         }
         for target in &targets {
-            // A removed member counts as silent until its address has been asked (rule G14).
             let is_new = is_round && !found.borrow().has_looked_up(target);
             if is_due || is_new {
                 lookups.start((*target).clone(), resolve((*target).clone()));
@@ -188,7 +187,7 @@ async fn ask(endpoint: Endpoint, address: SocketAddr) -> (Answer, Option<String>
     let mut cause = None;
     let until_closed = async {
         tokio::time::sleep(PROBE_DELAY).await;
-        cause = Some(match transport::probe(address).await {
+        cause = Some(match endpoint.probe(address).await {
             Obstacle::Closed => return,
             Obstacle::SmallMtu => "the MTU of the path is too small for QUIC, which sends 1200 \
                                    bytes of UDP; raise it to at least 1280"

@@ -109,6 +109,8 @@ impl MembershipTask {
         mut events: mpsc::Receiver<MembershipEvent>,
         mut commands: mpsc::Receiver<Command>,
     ) {
+        // The first report of the list must have the address.
+        self.driver.handle_census(self.machine.census());
         // The first status must have the report.
         self.review_log().await;
         loop {
@@ -194,12 +196,18 @@ impl MembershipTask {
             };
             (name.clone(), connection)
         });
+        let fencing = self.driver.fencing();
+        let needs_quorum = fencing.needs_quorum();
+        let holds_list = fencing.holds_list();
+        drop(fencing);
         self.machine.observe(Observation {
             now: self.started.elapsed(),
             session_time: self.driver.clock.now(),
             connections: connections.collect(),
             memory: self.driver.memory_of(&peers.own_name()).unwrap_or_default(),
             are_voters_disputed: self.driver.is_disputed(shared::VOTERS),
+            needs_quorum,
+            holds_list,
         });
     }
 
@@ -304,7 +312,7 @@ impl MembershipTask {
                 let is_forgotten = self.machine.forget(address);
                 if self.machine.census().expected <= self.driver.peers.cluster().view.members.len()
                 {
-                    self.driver.note_others_gone();
+                    self.driver.fencing().proofs.handle_others_gone(self.driver.clock.now());
                 }
                 let _ = done.send(is_forgotten);
             }

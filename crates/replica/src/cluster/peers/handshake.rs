@@ -14,8 +14,8 @@ use super::{PeerDirectory, member_name};
 use crate::limits::SHARDS;
 
 impl PeerDirectory {
-    /// Checks the handshake of a peer, and returns the incarnation that it announces.
-    pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<Incarnation, Mismatch> {
+    /// Checks the handshake of a peer, and returns it.
+    pub(crate) fn accept(&self, peer: &NodeName, hello: &[u8]) -> Result<Hello, Mismatch> {
         let theirs = Hello::decode(hello).map_err(Mismatch::Wire)?;
         let ours = &self.hello;
         let min = theirs.version_min;
@@ -37,7 +37,7 @@ impl PeerDirectory {
         let cluster = self.cluster.lock();
         if !self.is_fixed {
             let is_replaced = cluster.is_replaced(&member_name(peer), incarnation);
-            return if is_replaced { Err(Mismatch::Superseded) } else { Ok(incarnation) };
+            return if is_replaced { Err(Mismatch::Superseded) } else { Ok(theirs) };
         }
         let member = cluster.view.members.iter().position(|m| m.name == member_name(peer));
         let index = usize::try_from(incarnation.0 % Incarnation::MEMBERS_MAX).ok();
@@ -48,7 +48,7 @@ impl PeerDirectory {
         if known.is_some_and(|known| known > incarnation) {
             return Err(Mismatch::Superseded);
         }
-        Ok(incarnation)
+        Ok(theirs)
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn only_nodes_with_the_same_configuration_connect() {
         let (a, b) = (fixed("a", 4096, &THREE), name("b"));
-        let accept = |hello: &Hello| a.accept(&b, &hello.encode());
+        let accept = |hello: &Hello| a.accept(&b, &hello.encode()).map(|it| it.incarnation);
         let right = || fixed("b", 8193, &THREE).hello;
         assert_eq!(accept(&right()), Ok(Incarnation(8193)));
         let two = Copies::Count(std::num::NonZeroU16::new(2).unwrap());
@@ -144,11 +144,12 @@ mod tests {
         let right = fixed("b", 8193, &THREE).hello;
         let accept = |version_min, version| {
             a.accept(&b, &Hello { version_min, version, ..right.clone() }.encode())
+                .map(|it| it.incarnation)
         };
         let ours = WIRE_VERSION;
         assert_eq!(accept(ours, ours + 1), Ok(Incarnation(8193)), "the next release");
-        assert_eq!(accept(ours - 1, ours), Ok(Incarnation(8193)), "the previous release");
-        for (min, max) in [(ours + 1, ours + 2), (ours - 2, ours - 1)] {
+        assert_eq!(accept(ours - 1, ours - 1), Ok(Incarnation(8193)), "the previous release");
+        for (min, max) in [(ours + 1, ours + 2), (WIRE_VERSION_MIN - 2, WIRE_VERSION_MIN - 1)] {
             let refused = accept(min, max).unwrap_err().to_string();
             let theirs = format!("it speaks wire version {min} to {max}, this node");
             assert!(refused.starts_with(&theirs), "{refused}");
@@ -159,8 +160,10 @@ mod tests {
     fn an_earlier_start_of_a_known_name_is_refused() {
         let a = fixed("a", 4096, &THREE);
         a.cluster().view.started(&"b".into(), Incarnation(8193));
-        let accept =
-            |incarnation| a.accept(&name("b"), &fixed("b", incarnation, &THREE).hello.encode());
+        let accept = |incarnation| {
+            a.accept(&name("b"), &fixed("b", incarnation, &THREE).hello.encode())
+                .map(|it| it.incarnation)
+        };
         assert_eq!(accept(4097), Err(Mismatch::Superseded));
         assert_eq!(accept(8193), Ok(Incarnation(8193)));
         assert_eq!(accept(12289), Ok(Incarnation(12289)));
@@ -170,7 +173,11 @@ mod tests {
     #[test]
     fn a_replaced_process_is_refused_as_long_as_the_other_is_a_member() {
         let directory = joining("a", 77);
-        let accept = |start| directory.accept(&name("b"), &joining("b", start).hello.encode());
+        let accept = |start| {
+            directory
+                .accept(&name("b"), &joining("b", start).hello.encode())
+                .map(|it| it.incarnation)
+        };
         let adopt = |members: &[(&str, u64)]| {
             let mut view = View::fixed(members.iter().map(|(name, _)| (*name).into()), Copies::All);
             for (member, (_, start)) in view.members.iter_mut().zip(members) {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership_machine::Census;
 use protocol::{Liveness, MemberName, View};
 use session::{Incarnation, Time};
 
@@ -17,19 +16,11 @@ pub(crate) struct ClusterState {
     /// The previous process of each member, by its start number. It may still run: a new view does
     /// not stop old processes.
     replaced: BTreeMap<MemberName, Incarnation>,
-    /// The nodes that are known not to run, and until when that knowledge counts.
-    ended: BTreeMap<MemberName, Time>,
 }
 
 impl ClusterState {
     pub(super) fn new(view: View, liveness: Liveness) -> Self {
-        Self {
-            view,
-            liveness,
-            connections: BTreeMap::new(),
-            replaced: BTreeMap::new(),
-            ended: BTreeMap::new(),
-        }
+        Self { view, liveness, connections: BTreeMap::new(), replaced: BTreeMap::new() }
     }
 
     /// Adopts a newer view.
@@ -39,7 +30,6 @@ impl ClusterState {
         };
         let before = starts(&self.view);
         let after = starts(view);
-        self.ended.retain(|name, _| after.get(name).is_none_or(|it| before.get(name) == Some(it)));
         for (name, start) in before {
             if after.get(&name).is_some_and(|now| *now != start) {
                 self.replaced.insert(name, Incarnation(start));
@@ -52,45 +42,10 @@ impl ClusterState {
     }
 
     /// The members that answer, and the member `own`, which is this process.
-    pub(crate) fn reached_members(&self, own: Incarnation) -> BTreeSet<Incarnation> {
+    pub(crate) fn reached_members(&self, own: Option<Incarnation>) -> BTreeSet<Incarnation> {
         let answering: BTreeSet<Incarnation> = self.liveness.answering().collect();
         let members = self.view.members.iter().filter_map(|member| member.incarnation);
-        members.filter(|member| *member == own || answering.contains(member)).collect()
-    }
-
-    /// The nodes that are not among the `reached` members, and may run beyond a cut.
-    // Rule withdraw-when-outnumbered (G14).
-    pub(crate) fn count_silent(
-        &self,
-        reached: &BTreeSet<Incarnation>,
-        census: &Census,
-        now: Time,
-    ) -> usize {
-        let mut silent = BTreeSet::from_iter(&census.silent_members);
-        for member in &self.view.members {
-            // A member that leaves may exit before this node has the view without it.
-            if member.leaving || member.incarnation.is_some_and(|it| reached.contains(&it)) {
-                silent.remove(&member.name);
-            } else {
-                silent.insert(&member.name);
-            }
-        }
-        silent.retain(|name| !self.has_ended(name, now) && !census.starting.contains(*name));
-        silent.len() + census.silent_seeds
-    }
-
-    /// True if this node is known not to run, and that knowledge still counts at this time.
-    pub(crate) fn has_ended(&self, name: &MemberName, time: Time) -> bool {
-        self.ended.get(name).is_some_and(|until| time < *until)
-    }
-
-    pub(crate) fn note_ended(&mut self, name: MemberName, until: Time, now: Time) {
-        self.ended.retain(|_, until| now < *until);
-        self.ended.insert(name, until);
-    }
-
-    pub(crate) fn note_running(&mut self, name: &MemberName) {
-        self.ended.remove(name);
+        members.filter(|member| Some(*member) == own || answering.contains(member)).collect()
     }
 
     /// True if another process of that name has replaced the one with this start number.

@@ -10,6 +10,7 @@ use membership_machine::ROLLOUT_GRACE;
 use super::find::{Facts, find_risks};
 use super::{Risk, RiskKind};
 use crate::replica::Shared;
+use crate::status::quorum_notice;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -87,6 +88,7 @@ impl Shared {
 pub(crate) async fn watch_risks(shared: Weak<Shared>) {
     let mut logged: Vec<Risk> = Vec::new();
     let mut logged_exclusion = None;
+    let mut has_logged_notice = false;
     let mut next = tokio::time::Instant::now() + WATCH_INTERVAL;
     loop {
         tokio::time::sleep_until(next).await;
@@ -95,7 +97,16 @@ pub(crate) async fn watch_risks(shared: Weak<Shared>) {
         if shared.is_draining.load(Ordering::Relaxed) {
             return;
         }
-        let mut risks = find_risks(&shared.facts());
+        let facts = shared.facts();
+        // A larger cluster passes through two members when it starts.
+        if facts.is_settled
+            && !has_logged_notice
+            && let Some(notice) = quorum_notice(&shared.quorum())
+        {
+            has_logged_notice = true;
+            tracing::warn!("{notice}");
+        }
+        let mut risks = find_risks(&facts);
         risks.retain(|risk| LOGGED.contains(&risk.kind));
         for risk in risks.iter().filter(|risk| !logged.contains(risk)) {
             if risk.kind == RiskKind::SettingsDiffer {

@@ -54,7 +54,7 @@ fn troubled_clusters() -> Vec<Facts> {
             ..healthy()
         },
         Facts {
-            withdrawal: Some(UnavailableReason::Outnumbered { reached: 1, silent: 2 }),
+            withdrawal: Some(UnavailableReason::NoQuorum { reached: 1, counted: 3 }),
             ..healthy()
         },
         Facts {

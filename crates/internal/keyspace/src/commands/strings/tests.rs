@@ -118,7 +118,7 @@ async fn after_a_silence_a_key_is_neither_missing_nor_expired_nor_old() {
     }
 }
 
-/// Tests rule withdraw-when-outnumbered (G14).
+/// Tests rule serve-with-quorum (G14).
 #[tokio::test]
 async fn a_node_that_has_withdrawn_fails_each_read_at_once() {
     let [host, _peer] = TestHost::pair();

@@ -16,15 +16,12 @@
 //! A majority ends each of these states at once. A node on probation is ready, but signs nobody out.
 //! A first withdrawal for a single node lasts only for `SHORT_WITHDRAWN_MS`.
 
-mod headcount;
-
 use std::collections::{BTreeSet, VecDeque};
 
 use session::{
     Incarnation, SKEW_MS_MAX, SessionKey, Side, SideStanding, Time, Timestamp, VersionVector,
 };
 
-pub use self::headcount::{Against, Headcount, Shortage};
 use crate::limits::{HEARTBEAT_MS, RETURN_WITHIN_MS, SUSPECT_MS};
 
 /// A smaller side counts once it has lasted for this many milliseconds. Peers that are cut off
@@ -92,11 +89,11 @@ const _: () = assert!(NOTICE_MS > PROOF_AGE_MS_MAX + 2 * SKEW_MS_MAX);
 
 /// What a member reaches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub(super) struct Reach {
     /// The members that answer, and this one.
-    pub processes: BTreeSet<Incarnation>,
+    pub(super) processes: BTreeSet<Incarnation>,
     /// The number of nodes that should answer: all members, and the missing members and seeds.
-    pub expected: usize,
+    pub(super) expected: usize,
 }
 
 impl Reach {
@@ -145,7 +142,7 @@ pub struct Withdrawal {
 impl Withdrawal {
     /// True if this node must not be ready, and must refuse all writes but plain ends.
     #[must_use]
-    pub const fn is_withdrawn(&self) -> bool {
+    pub(super) const fn is_withdrawn(&self) -> bool {
         self.is_withdrawn
     }
 
@@ -160,7 +157,7 @@ impl Withdrawal {
     /// for a node that is about to end, or that does not know yet whom it reaches.
     // Rule sides-have-one-order (G12).
     #[must_use]
-    pub fn side_for_tokens(&self, now: Time) -> Option<Side> {
+    pub(super) fn side_for_tokens(&self, now: Time) -> Option<Side> {
         if self.had_dissent_at_last_tick() {
             return None;
         }
@@ -219,7 +216,7 @@ impl Withdrawal {
 
     /// Call it when this process joins, and at each tick while it is a member.
     // Rule withdraw-on-proof (G13).
-    pub fn handle_tick(&mut self, reach: Reach, now: Time) {
+    pub(super) fn handle_tick(&mut self, reach: Reach, now: Time) {
         if self.has_missed_ticks(now) {
             self.has_just_resumed_until = now.plus(JUST_RESUMED_MS);
             if self.had_dissent_at_last_tick() {
