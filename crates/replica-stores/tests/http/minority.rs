@@ -80,22 +80,22 @@ async fn a_session_that_the_majority_may_have_begun_or_changed_is_neither_served
 // Tests rule serve-with-quorum (G14).
 #[tokio::test]
 async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
-    // The member that decides between two is silent.
+    // The member that decides between two calls the other, and is silent after its end.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let first = silent.local_addr().unwrap();
-    let members = |second: &str| format!("n1 = '{first}', n2 = '{second}', n3 = '127.0.0.1:2'");
-    let node = start_among("n2", &members("127.0.0.1:1"), "serve").await;
-    let third = start_among("n3", &members(&node.local_addr().to_string()), "serve").await;
+    let node = start("n2", &first.to_string(), "serve").await;
+    let members = format!("n1 = '{first}', n2 = '{}'", node.local_addr());
+    let deciding = start_among("n1", &members, "serve").await;
     let here = store(&node);
-    until(&third, |health| health.starts_with("ok")).await;
-    until(&node, |health| health.starts_with("ok")).await;
+    until(&deciding, |health| health == "ok").await;
+    until(&node, |health| health == "ok").await;
     let mut visitors = Vec::new();
     for layer in [None, Some(&here)] {
         for site in sites(&here, &Setup::new(layer)).await {
             visitors.push((Jar::after(&site, LOGIN).await, site));
         }
     }
-    drop(third);
+    drop(deciding);
     until(&node, |health| health.contains("has no quorum")).await;
     let tombstones = node.status().tombstones;
     for (jar, site) in visitors {

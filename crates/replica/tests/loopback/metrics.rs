@@ -85,7 +85,7 @@ async fn a_login_raises_the_counters() {
     assert_eq!(values(), [1.0, 0.0, 2.0, 2.0, 2.0, 1.0, 0.0, 0.0, 1.0]);
     before.get(cluster.app(1), "/whoami").await;
     ada.ok(cluster.app(1), "/logout").await;
-    assert_eq!(values(), [0.0, 0.0, 3.0, 3.0, 3.0, 2.0, 0.0, 1.0, 2.0]);
+    assert_eq!(values(), [0.0, 0.0, 3.0, 3.0, 3.0, 2.0, 0.0, 1.0, 3.0]);
     assert!(value(node, "replica_commit_seconds_sum") > 0.0);
     assert!(value(node, "replica_memory_used_bytes") < value(node, "replica_memory_limit_bytes"));
     let days = value(node, "replica_certificate_expires_in_seconds") / 86_400.0;

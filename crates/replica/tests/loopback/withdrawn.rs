@@ -267,16 +267,15 @@ async fn the_exchange_of_a_used_refresh_token_ends_nothing_either() {
 async fn the_port_deletes_no_key() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let members = |second: &str| {
-        let first = silent.local_addr().unwrap();
-        format!("cluster.members = {{ n1 = '{first}', n2 = '{second}', n3 = '127.0.0.1:2' }}")
+        format!("cluster.members = {{ n1 = '{}', n2 = '{second}' }}", silent.local_addr().unwrap())
     };
     let node = start_node("n2", &members("127.0.0.1:1")).await;
-    let third = start_node("n3", &members(&node.local_addr().to_string())).await;
+    let deciding = start_node("n1", &members(&node.local_addr().to_string())).await;
     let keys = Keyspace::start(&node, |_| false).unwrap();
-    until("it has a quorum", || node.health().is_ready()).await;
+    until("it has a quorum", || node.status().health == "ok").await;
     let key = Key { database: 0, name: b"session" };
     keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
-    drop(third);
+    drop(deciding);
     until("it withdraws", || node.status().health.contains("has no quorum")).await;
     assert!(keys.delete(key).await.is_err());
     assert!(keys.get(key).await.is_err(), "the other side may have changed it");

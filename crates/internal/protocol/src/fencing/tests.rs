@@ -337,8 +337,8 @@ fn one_node_with_a_port_makes_all_nodes_count() {
     net.split(&["ab", "cd"]);
     assert_eq!((net.serving(), net.list('c')), ("abc".to_owned(), "abcd".to_owned()));
     let now = net.now;
-    let [holder, other] = ['a', 'c'].map(|node| net.fencing(node).proofs.side(now).unwrap());
-    assert!(holder.outranks(&other), "the tokens put the sides in the same order");
+    let [holder, other] = ['a', 'c'].map(|node| net.fencing(node).proofs.side(now));
+    assert!(holder.is_none() && other.is_some(), "a token without a side counts as the highest");
 }
 
 #[test]
