@@ -29,7 +29,8 @@ pub(super) fn mark_origin(commit: &mut Commit) {
         | Lifecycle::List => None,
     };
     if let Some(origin) = origin {
-        commit.edits.push(origin.mark());
+        // The owner looks for it in the first edit. Another one may name a device.
+        commit.edits.insert(0, origin.mark());
     }
 }
 
