@@ -42,7 +42,10 @@ pub(super) fn returns(cluster: &Cluster) -> Result<()> {
     }
     match remedy {
         Remedy::Restart => cluster.start(others[0])?,
-        Remedy::SeedsDropThem => cluster.name_server.lock().stale_for = Duration::ZERO,
+        Remedy::SeedsDropThem => {
+            cluster.name_server.lock().stale_for = Duration::ZERO;
+            cluster.refresh_names();
+        }
     }
     let is_ready = || cluster.is_ready(survivor).then_some(());
     wait_for_within("the node returns", RETURN_WITHIN + HEALS_WITHIN, SECOND / 10, is_ready)?;

@@ -69,6 +69,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) other_views: Vec<&'a View>,
     /// How long it has seen a higher generation with a leader, in milliseconds.
     pub(crate) outranked_ms: u64,
+    /// See [`Observation::quorums`](crate::Observation::quorums).
+    pub(crate) quorums: BTreeMap<MemberName, bool>,
 }
 
 /// What a node must do now.
@@ -92,7 +94,7 @@ impl Surroundings<'_> {
             return ClusterStep::Stay;
         }
         // Rule follow-higher-generation (G4).
-        let not_smaller = self.higher_views().filter(|view| self.size(view) >= self.outside(view));
+        let not_smaller = self.higher_views().filter(|view| self.is_not_smaller(view));
         if let Some(view) = not_smaller.max_by_key(|view| (self.size(view), view.generation)) {
             return ClusterStep::Follow(view.generation);
         }
@@ -122,6 +124,18 @@ impl Surroundings<'_> {
         let own = self.generation();
         let stays = move |node: &ReachedNode| node.is_member && node.generation <= own;
         self.reached.iter().filter(move |(_, node)| stays(node)).map(|(name, _)| name)
+    }
+
+    /// The side with the quorum counts as the larger one. Its copies must stay authoritative, because
+    /// the other side lacks its writes.
+    fn is_not_smaller(&self, view: &View) -> bool {
+        let mut nodes =
+            self.reached.iter().filter(|(_, it)| it.generation == Some(view.generation));
+        let theirs = nodes.try_fold(false, |any, (name, _)| Some(any || *self.quorums.get(name)?));
+        match (self.quorums.get(self.name), theirs) {
+            (Some(own), Some(theirs)) if *own != theirs => theirs,
+            _ => self.size(view) >= self.outside(view),
+        }
     }
 
     fn generation(&self) -> Option<u64> {
@@ -223,6 +237,7 @@ mod tests {
             reached: reached.iter().map(|(name, node)| ((*name).into(), *node)).collect(),
             other_views: Vec::new(),
             outranked_ms: 0,
+            quorums: BTreeMap::new(),
         }
     }
 
@@ -279,6 +294,19 @@ mod tests {
         assert_eq!(step("bc", &[("c", HIGHER_LEADER)]), follows, "c has recovered");
         let without_leader = step("xy", &[("x", HIGHER), ("y", HIGHER)]);
         assert_eq!(without_leader, Some((ClusterStep::Recover, 10)));
+    }
+
+    /// Tests rules follow-higher-generation (G4), serve-with-quorum (G14).
+    #[test]
+    fn the_cluster_without_a_quorum_moves() {
+        let step = |own: &str, has_quorum: bool| {
+            let (own, other) = (view(5, own), view(9, "x"));
+            let node = node(Some(&own), &[("c", MEMBER), ("x", HIGHER_LEADER)]);
+            let quorums = [(node.name.clone(), has_quorum), ("x".into(), !has_quorum)].into();
+            first_step(&Surroundings { leads: true, other_views: vec![&other], quorums, ..node })
+        };
+        assert_eq!(step("b", true), Some((ClusterStep::Recover, 3)));
+        assert_eq!(step("bc", false), Some((ClusterStep::Follow(9), 0)));
     }
 
     /// Tests rule generation-is-unique (G3).

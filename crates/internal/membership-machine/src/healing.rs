@@ -98,6 +98,7 @@ impl Healing {
             stuck_ms: self.stuck_ms.max(blocked_ms),
             other_views,
             outranked_ms: self.outranked_ms,
+            quorums: known.observed.quorums.clone(),
             reached,
         }
     }

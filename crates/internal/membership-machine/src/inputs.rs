@@ -86,6 +86,8 @@ pub struct Observation {
     pub needs_quorum: bool,
     /// True if the nodes in reach are a quorum of the newest list that they know.
     pub holds_list: bool,
+    /// Whether each running node in reach, this one too, has a quorum. Empty unless a node needs one.
+    pub quorums: BTreeMap<MemberName, bool>,
 }
 
 /// The connection with a process of another node.

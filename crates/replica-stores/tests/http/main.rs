@@ -13,6 +13,8 @@ mod lifetimes;
 mod logins;
 mod logouts;
 mod minority;
+#[path = "../../../replica/tests/loopback/relay.rs"]
+mod relay;
 mod restores;
 mod routes;
 mod scripted;

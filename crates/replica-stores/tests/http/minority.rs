@@ -1,27 +1,23 @@
 //! A node that refuses writes, because it reaches no majority or has no quorum.
 
-use std::net::UdpSocket;
 use std::path::Path;
 
 use replica::{Config, Replica};
 use tokio::time::{sleep, timeout};
 use tower_sessions::cookie::time::Duration;
 
+use crate::relay::Relay;
 use crate::scripted::{Jar, Setup};
 use crate::sites::{LOGIN, sites, store};
 
 /// One of two members. The second one needs the address of the first.
 async fn start(name: &str, first: &str, without_majority: &str) -> Replica {
-    start_among(name, &format!("n1 = '{first}', n2 = '127.0.0.1:2'"), without_majority).await
-}
-
-async fn start_among(name: &str, members: &str, without_majority: &str) -> Replica {
     let secret = "5f1c9e0a7b3d48e2a6c4f09b1d7e3a85c2b6490fe8d1a73c5b9e04f6a2d8c713";
     let toml = format!(
         "node = {{ name = '{name}', listen = '127.0.0.1:0' }}
          [cluster]
          secret = '{secret}'
-         members = {{ {members} }}
+         members = {{ n1 = '{first}', n2 = '127.0.0.1:2' }}
          without_majority = '{without_majority}'"
     );
     Box::pin(Replica::start(Config::from_toml(&toml, Path::new(".")).unwrap())).await.unwrap()
@@ -80,12 +76,9 @@ async fn a_session_that_the_majority_may_have_begun_or_changed_is_neither_served
 // Tests rule serve-with-quorum (G14).
 #[tokio::test]
 async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
-    // The member that decides between two calls the other, and is silent after its end.
-    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let first = silent.local_addr().unwrap();
-    let node = start("n2", &first.to_string(), "serve").await;
-    let members = format!("n1 = '{first}', n2 = '{}'", node.local_addr());
-    let deciding = start_among("n1", &members, "serve").await;
+    let deciding = start("n1", "127.0.0.1:1", "serve").await;
+    let relay = Relay::to(deciding.local_addr()).await;
+    let node = start("n2", &relay.address().to_string(), "serve").await;
     let here = store(&node);
     until(&deciding, |health| health == "ok").await;
     until(&node, |health| health == "ok").await;
@@ -95,7 +88,7 @@ async fn a_withdrawn_node_deletes_no_session_because_a_new_id_may_follow() {
             visitors.push((Jar::after(&site, LOGIN).await, site));
         }
     }
-    drop(deciding);
+    relay.cut();
     until(&node, |health| health.contains("has no quorum")).await;
     let tombstones = node.status().tombstones;
     for (jar, site) in visitors {

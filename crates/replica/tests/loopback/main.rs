@@ -32,6 +32,7 @@ mod persistence;
 mod phones;
 mod plain_hyper;
 mod refused_cookies;
+mod relay;
 mod remember;
 mod repeats;
 mod replaced_ids;

@@ -9,6 +9,7 @@ use replica::keyspace::{Condition, Expiry, Key, Keyspace};
 use replica::testing::Browser;
 use replica::{AuthUser, CommitError, Config, Error, LoginSession, Replica, Session, SignIn};
 
+use crate::relay::Relay;
 use crate::support::{
     ID, MONTH, THEME, app, page, set_cookies, signed_in, until, until_ready, visited,
 };
@@ -265,17 +266,16 @@ async fn the_exchange_of_a_used_refresh_token_ends_nothing_either() {
 /// Tests rule serve-with-quorum (G14): the member that decides between two is silent.
 #[tokio::test]
 async fn the_port_deletes_no_key() {
-    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let members = |second: &str| {
-        format!("cluster.members = {{ n1 = '{}', n2 = '{second}' }}", silent.local_addr().unwrap())
-    };
-    let node = start_node("n2", &members("127.0.0.1:1")).await;
-    let deciding = start_node("n1", &members(&node.local_addr().to_string())).await;
+    let members =
+        |first: &str| format!("cluster.members = {{ n1 = '{first}', n2 = '127.0.0.1:2' }}");
+    let deciding = start_node("n1", &members("127.0.0.1:1")).await;
+    let relay = Relay::to(deciding.local_addr()).await;
+    let node = start_node("n2", &members(&relay.address().to_string())).await;
     let keys = Keyspace::start(&node, |_| false).unwrap();
     until("it has a quorum", || node.status().health == "ok").await;
     let key = Key { database: 0, name: b"session" };
     keys.set(key, b"ada", Expiry::Never, Condition::Always).await.unwrap();
-    drop(deciding);
+    relay.cut();
     until("it withdraws", || node.status().health.contains("has no quorum")).await;
     assert!(keys.delete(key).await.is_err());
     assert!(keys.get(key).await.is_err(), "the other side may have changed it");

@@ -17,7 +17,7 @@ mod tally;
 mod tests;
 mod voting;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use session::{Incarnation, Time};
 
@@ -162,6 +162,22 @@ impl Fencing {
     #[must_use]
     pub const fn holds_list(&self) -> bool {
         self.holds_list
+    }
+
+    /// Whether this process and each connected one has a quorum, if its list is that of a running
+    /// cluster in which a member needs one.
+    #[must_use]
+    pub fn quorums(&self) -> BTreeMap<MemberName, bool> {
+        let around = &self.around;
+        let peers = around.links.keys().filter_map(|name| Some((name, around.report_of(name)?)));
+        let mut quorums = BTreeMap::new();
+        for (name, report) in peers.chain([(&around.name, &self.report)]) {
+            let is_binding = report.state.as_ref().is_some_and(ListState::is_binding);
+            if is_binding && report.standing != ListStanding::Stopped {
+                quorums.insert(name.clone(), report.standing == ListStanding::Held);
+            }
+        }
+        quorums
     }
 
     /// The listed members that may run beyond a cut.

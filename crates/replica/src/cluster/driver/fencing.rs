@@ -245,7 +245,7 @@ impl Driver {
     fn publish_fencing(&self, machine: &Fencing, now: Time) {
         let state = &machine.report().state;
         if *self.fencing.list.borrow() != *state {
-            tracing::debug!("the members that count: {state:?}");
+            tracing::trace!("the members that count: {state:?}");
             self.fencing.list.send_replace(state.clone());
         }
         self.fencing.has_side.store(machine.proofs.side(now).is_some(), Ordering::Relaxed);

@@ -199,6 +199,7 @@ impl MembershipTask {
         let fencing = self.driver.fencing();
         let needs_quorum = fencing.needs_quorum();
         let holds_list = fencing.holds_list();
+        let quorums = fencing.quorums();
         drop(fencing);
         self.machine.observe(Observation {
             now: self.started.elapsed(),
@@ -208,6 +209,7 @@ impl MembershipTask {
             are_voters_disputed: self.driver.is_disputed(shared::VOTERS),
             needs_quorum,
             holds_list,
+            quorums,
         });
     }
 
