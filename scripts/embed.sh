@@ -177,7 +177,10 @@ expect_clean_end() {
 
 # demo_has_three_nodes URL
 demo_has_three_nodes() {
-    [[ $(curl --silent --max-time 20 "${1}demo/state" | grep -o '"phase":"up"' | wc -l) == 3 ]]
+    local token state
+    token=$(curl --silent --max-time 20 "$1" | grep -oP 'data-token="\K\w+')
+    state=$(curl --silent --max-time 20 --header "demo-token: $token" "${1}demo/state")
+    [[ $(grep -o '"phase":"up"' <<<"$state" | wc -l) == 3 ]]
 }
 
 demo() {
