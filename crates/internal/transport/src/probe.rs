@@ -76,11 +76,7 @@ impl Probes {
         self.are_running.store(!running.is_empty(), Ordering::Relaxed);
         let of_host = running.iter().filter(|(address, _)| address.ip() == host);
         for probe in of_host.filter_map(|(_, probe)| probe.upgrade()) {
-            let mut escorted = probe.escorted.lock();
-            if escorted.is_none_or(|at| at.elapsed() >= ESCORT_INTERVAL_MIN) {
-                *escorted = Some(Instant::now());
-                probe.send(&[]);
-            }
+            probe.escort(Instant::now());
         }
     }
 
@@ -102,6 +98,14 @@ impl Probe {
     fn new(address: SocketAddr) -> io::Result<Self> {
         let socket = crate::uses_system_sockets().then(|| connect(address)).transpose()?;
         Ok(Self { address, socket, escorted: Mutex::default(), obstacle: OnceLock::new() })
+    }
+
+    fn escort(&self, now: Instant) {
+        let mut escorted = self.escorted.lock();
+        if escorted.is_none_or(|at| now.duration_since(at) >= ESCORT_INTERVAL_MIN) {
+            *escorted = Some(now);
+            self.send(&[]);
+        }
     }
 
     async fn until_error(&self, bytes: usize) -> Obstacle {
@@ -162,6 +166,19 @@ fn connect(address: SocketAddr) -> io::Result<UdpSocket> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bound_escort_interval_min() {
+        let listener = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let probe = Probe::new(listener.local_addr().unwrap()).unwrap();
+        let first = Instant::now();
+        for after in [Duration::ZERO, ESCORT_INTERVAL_MIN / 2, ESCORT_INTERVAL_MIN] {
+            probe.escort(first + after);
+        }
+        probe.send(b"end");
+        let lengths = [(); 3].map(|()| listener.recv(&mut [0; 8]).unwrap());
+        assert_eq!(lengths, [0, 0, 3]);
+    }
 
     #[tokio::test]
     async fn a_closed_port_and_a_small_mtu_are_found_and_a_mute_port_is_neither() {

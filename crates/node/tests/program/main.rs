@@ -12,6 +12,8 @@ mod demo;
 mod embedding;
 mod ended;
 mod everybody;
+#[cfg(target_os = "linux")]
+mod hosts;
 mod lifecycle;
 #[cfg(target_os = "linux")]
 mod log;

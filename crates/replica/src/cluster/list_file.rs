@@ -27,8 +27,17 @@ pub(crate) struct ListFile {
 impl ListFile {
     /// `None` if the file is missing or damaged.
     pub(crate) async fn read(path: &Path) -> Option<Self> {
-        let file: Self = serde_json::from_slice(&tokio::fs::read(path).await.ok()?).ok()?;
-        file.state.is_well_formed().then_some(file)
+        let bytes = tokio::fs::read(path).await.ok()?;
+        let file =
+            serde_json::from_slice::<Self>(&bytes).ok().filter(|it| it.state.is_well_formed());
+        if file.is_none() {
+            tracing::warn!(
+                "{} is damaged; this node takes the members from its session log, and writes the \
+                 file anew",
+                path.display()
+            );
+        }
+        file
     }
 
     /// Writes each state that the process `writer` has, until its driver ends.
