@@ -95,7 +95,7 @@ pub(super) const JOBS: &[Job] = &[
         ("storms-long", "cargo x cluster-sim storm --seeds 2000"),
         ("key-storms-long", "cargo x cluster-sim keys-storm --seeds 300"),
         ("misconfigurations", "cargo x cluster-sim misconfigurations --seeds 300"),
-        ("deployments", "cargo x cluster-sim deployments --seeds 300"),
+        ("deployments", "cargo x cluster-sim deployments deployments-port --seeds 300"),
         ("costs-long", "first=$(date +%s); echo \"seed $first\"; cargo x cluster-sim costs --from \"$first\""),
         // Seeds that no earlier run has had.
         ("fresh-seeds", "first=$(date +%s); echo \"first seed $first\"; \

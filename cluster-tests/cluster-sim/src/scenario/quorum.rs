@@ -13,7 +13,7 @@ use crate::port::send_one;
 use crate::stories::{LONG, RETURN_WITHIN};
 
 /// A side serves this soon after DNS has dropped the machines that it misses.
-const FREED_WITHIN: Duration = Duration::from_secs(20);
+pub(super) const FREED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A rollout or an operator leaves this much time between two steps.
 pub(super) const STEP: Duration = Duration::from_secs(15);
