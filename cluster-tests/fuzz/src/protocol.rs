@@ -10,6 +10,7 @@ mod support;
 use protocol::Envelope;
 use protocol::wire::parts::Assembler;
 use protocol::wire::{Frame, Hello};
+use protocol::{Fencing, FencingPolicy, Standing};
 use session::{Incarnation, Time};
 
 use cluster::FuzzedCluster;
@@ -35,10 +36,12 @@ pub fn frame(bytes: &[u8]) -> bool {
     match frame {
         Frame::Envelope(envelope) => deliver(envelope),
         Frame::Heartbeat(beat) => {
-            let mut liveness = protocol::Liveness::new(Incarnation(1));
-            liveness.handle_up(&"b".into(), Incarnation(2), Time(1_000));
-            liveness.handle_heartbeat(&"b".into(), beat, Time(1_010));
-            liveness.handle_tick(Time(1_050));
+            let view = protocol::View::fixed(["a".into(), "b".into()], protocol::Copies::All);
+            let fencing = Fencing::new("a".into(), FencingPolicy::Withdraw, &view, None);
+            let mut standing = Standing::new(Incarnation(1), fencing);
+            standing.handle_up(&"b".into(), Incarnation(2), Time(1_000));
+            standing.handle_heartbeat(&"b".into(), beat, Time(1_010));
+            standing.handle_tick(Time(1_050));
         }
         // The crate `membership` decodes its own messages. No shard reads the other kinds.
         _ => {}

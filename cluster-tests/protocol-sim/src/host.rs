@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use protocol::{
-    Copies, Liveness, Member, MemberName, Node, Options, Store, View, Zone, neighbours,
+    Copies, Fencing, FencingPolicy, Member, MemberName, Node, Options, Standing, Store, View, Zone,
+    neighbours,
 };
 use session::{Incarnation, Slot, Time};
 
@@ -19,7 +20,7 @@ pub(crate) struct Process {
     /// Its random start number.
     pub(crate) start: u64,
     pub(crate) node: Node,
-    pub(crate) liveness: Liveness,
+    pub(crate) standing: Standing,
     /// Epochs of layouts in which it is synced; to be reported to the log.
     pub(crate) synced: BTreeSet<u64>,
     /// What it held when it adopted views with a transition.
@@ -32,6 +33,15 @@ pub(crate) struct Process {
     pub(crate) repair_bytes: u64,
     /// Messages to and from its peers.
     pub(crate) exchanges: Exchanges,
+}
+
+impl Process {
+    /// The view is later than the one that it has.
+    pub(crate) fn handle_view(&mut self, view: View, now: Time) {
+        let own = Some(self.incarnation).filter(|own| view.is_fixed() || view.contains(*own));
+        self.standing.handle_view(&view, own, now);
+        self.node.handle_view(view, now);
+    }
 }
 
 /// A machine: this state survives a crash.
@@ -167,17 +177,19 @@ impl Host {
             bytes_max: settings.bytes_max_of(usize::from(self.index)),
             ..settings.options.clone()
         };
+        let known = if view.is_fixed() { &view } else { &View::fixed([], Copies::All) };
+        let fencing = Fencing::new(self.name.clone(), FencingPolicy::Withdraw, known, None);
+        let mut standing = Standing::new(incarnation, fencing);
+        standing.handle_view(&view, Some(incarnation), now);
         let mut node = self.removed_node.take().unwrap_or_else(|| Node::before_join(options));
         node.handle_join(incarnation, settings.seed ^ incarnation.0, view, now);
         node.store_mut().keep_journal();
-        let mut liveness = Liveness::new(incarnation);
-        liveness.begin_clock_check(node.view().members.len(), now);
-        node.handle_clock(liveness.clock());
+        node.handle_clock(standing.liveness.clock());
         self.process = Some(Process {
             incarnation,
             start: 0,
             node,
-            liveness,
+            standing,
             synced: BTreeSet::new(),
             sealed: Vec::new(),
             removed: false,
@@ -193,7 +205,7 @@ impl Host {
     pub(crate) fn find_neighbours(&mut self, settings: &Settings, now: Time) {
         if let Some(process) = &mut self.process {
             let near = neighbours(process.node.view(), &self.name, settings.neighbours_per_side);
-            process.liveness.handle_neighbours(near, now);
+            process.standing.liveness.handle_neighbours(near, now);
         }
     }
 

@@ -214,9 +214,8 @@ impl Replica {
 
     /// The members that answer, and this one.
     fn reached_names(&self) -> Vec<String> {
-        let peers = &self.shared.driver.peers;
-        let cluster = peers.cluster();
-        let reached = cluster.reached_members(peers.own_incarnation(&cluster.view));
+        let cluster = self.shared.driver.peers.cluster();
+        let reached = self.shared.driver.standing().reached();
         reached
             .into_iter()
             .filter_map(|it| cluster.view.name_of(it))

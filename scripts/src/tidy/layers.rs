@@ -13,7 +13,7 @@ const CRATES: [Layers; 3] = [
         "limits counters violation ack range session_events wire_version retry_budget codec numbers \
          membership member_list liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends touches outbox reporter unsynced commit repair handoff memory \
-         capacity read node fencing",
+         capacity read node fencing standing",
     ),
     (
         "crates/internal/keyspace/src/",

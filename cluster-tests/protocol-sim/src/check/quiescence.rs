@@ -1,7 +1,9 @@
 //! What must hold in quiescence: under load, after the load, and at the end.
 
-use protocol::StateRef;
+use std::collections::BTreeSet;
+
 use protocol::limits::{REPAIR_INTERVAL_MS, USER_LIMIT_GRACE_MS};
+use protocol::{ListState, StateRef};
 use session::SessionKey;
 
 use crate::Violation;
@@ -45,11 +47,31 @@ impl Simulation {
         Ok(())
     }
 
+    /// G15: each process serves, and lists exactly the members.
+    fn check_lists(&self) -> Result<(), Violation> {
+        for host in &self.hosts {
+            let Some(process) = &host.process else { continue };
+            let fencing = &process.standing.fencing;
+            let members =
+                BTreeSet::from_iter(process.node.view().members.iter().map(|it| &it.name));
+            let listed = fencing.report().state.iter().flat_map(ListState::members);
+            if !fencing.holds_list()
+                || fencing.reason().is_some()
+                || members != listed.map(|member| &member.name).collect()
+            {
+                let detail = format!("n{} has {:?}", host.index + 1, fencing.report());
+                return Err(Violation::new("G15", detail));
+            }
+        }
+        Ok(())
+    }
+
     // --- after the load ---
 
     /// S1, R1: ten seconds of quiescence are enough to catch up, even under load.
     pub(crate) fn check_after_load(&mut self) -> Result<(), Violation> {
         self.check_goodput()?;
+        self.check_lists()?;
         for host in &self.hosts {
             let Some(process) = &host.process else { continue };
             let behind = process.node.lags().map(|lag| lag.slots).sum::<usize>();

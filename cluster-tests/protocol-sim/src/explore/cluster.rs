@@ -322,7 +322,7 @@ impl Cluster {
             | Event::Session(_)
             | Event::Behind(..)
             | Event::LossAccepted(_)
-            | Event::Trust(_)
+            | Event::GaveUp(_)
             | Event::Removed => Ok(()),
         }
     }

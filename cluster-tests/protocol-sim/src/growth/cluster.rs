@@ -9,8 +9,9 @@ use protocol::limits::{
 };
 use protocol::wire::Frame;
 use protocol::{
-    Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName, MembershipCommand,
-    MembershipState, Node, Options, Transmit, View, Zone, neighbours,
+    Copies, Envelope, Event, Fencing, FencingPolicy, Heartbeat, LivenessEvent, MemberName,
+    MembershipCommand, MembershipState, Node, Options, Standing, StandingEvent, Transmit, View,
+    Zone, neighbours,
 };
 use session::{Incarnation, SessionKey, Slot, Time};
 
@@ -29,7 +30,7 @@ const SHARDS: u16 = 16;
 struct Machine {
     name: MemberName,
     incarnation: Incarnation,
-    liveness: Liveness,
+    standing: Standing,
     shards: Vec<Node>,
 }
 
@@ -149,7 +150,7 @@ impl Cluster {
                 let shard = usize::from(envelope.shard);
                 if let Some(from) = self.indexes.get(&envelope.from) {
                     let name = self.machines[*from].name.clone();
-                    self.machines[to].liveness.handle_received(&name, now);
+                    self.machines[to].standing.handle_received(&name, now);
                 }
                 self.drive(to, shard, |node, now| {
                     node.handle_message(envelope.from, *envelope, now);
@@ -157,11 +158,11 @@ impl Cluster {
             }
             SimEvent::Heartbeat(to, from, beat) => {
                 let name = self.machines[from].name.clone();
-                self.machines[to].liveness.handle_heartbeat(&name, beat, now);
+                self.machines[to].standing.handle_heartbeat(&name, beat, now);
                 self.settle(to);
             }
             SimEvent::Tick(machine) => {
-                self.machines[machine].liveness.handle_tick(now);
+                self.machines[machine].standing.handle_tick(now);
                 self.settle(machine);
                 self.schedule(TICK_MS * 1_000, SimEvent::Tick(machine));
             }
@@ -176,7 +177,7 @@ impl Cluster {
                 for (machine, peer) in [(a, b), (b, a)] {
                     let name = self.machines[peer].name.clone();
                     let incarnation = self.machines[peer].incarnation;
-                    self.machines[machine].liveness.handle_up(&name, incarnation, now);
+                    self.machines[machine].standing.handle_up(&name, incarnation, now);
                     self.settle(machine);
                 }
             }
@@ -187,7 +188,9 @@ impl Cluster {
 
     /// Handles the output of a process's failure detector.
     fn settle(&mut self, machine: usize) {
-        while let Some(event) = self.machines[machine].liveness.poll_event() {
+        while let Some(event) = self.machines[machine].standing.poll_event() {
+            // Without faults, the shards need not doubt.
+            let StandingEvent::Liveness(event) = event else { continue };
             match event {
                 LivenessEvent::Send(name, beat) => {
                     let to = self.machines.binary_search_by(|machine| machine.name.cmp(&name));
@@ -231,7 +234,7 @@ impl Cluster {
             let Some(to) = self.indexes.get(&to).copied() else { continue };
             if envelope.message.wants_answer() {
                 let name = self.machines[to].name.clone();
-                self.machines[machine].liveness.handle_request_sent(&name, now);
+                self.machines[machine].standing.liveness.handle_request_sent(&name, now);
             }
             let frame = Frame::Envelope(envelope);
             self.traffic.count(Some(lane), &frame);
@@ -282,9 +285,10 @@ fn machine(view: &View, name: MemberName, incarnation: Incarnation, seed: u64) -
         node.handle_view(view.clone(), now);
         node
     };
-    let mut liveness = Liveness::new(incarnation);
-    liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_PER_SIDE), now);
-    Machine { name, incarnation, liveness, shards: (0..SHARDS).map(node).collect() }
+    let fencing = Fencing::new(name.clone(), FencingPolicy::Serve, &alone, None);
+    let mut standing = Standing::new(incarnation, fencing);
+    standing.liveness.handle_neighbours(neighbours(view, &name, NEIGHBOURS_PER_SIDE), now);
+    Machine { name, incarnation, standing, shards: (0..SHARDS).map(node).collect() }
 }
 
 /// The view after all members have joined and the transition has ended.

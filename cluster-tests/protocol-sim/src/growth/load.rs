@@ -192,7 +192,7 @@ impl Cluster {
             | Event::Behind(..)
             | Event::LossAccepted(_)
             | Event::Removed
-            | Event::Trust(_)
+            | Event::GaveUp(_)
             | Event::Violation(..) => {
                 unreachable!("unexpected without faults: {event:?}")
             }

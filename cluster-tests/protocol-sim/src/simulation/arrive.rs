@@ -3,7 +3,7 @@
 use protocol::limits::DIRECT_ACK_ROUND_TRIP_MS_MIN;
 use protocol::limits::TICK_MS;
 use protocol::wire::Frame;
-use protocol::{Envelope, Event, LivenessEvent, Message, Ticket, Transmit};
+use protocol::{Envelope, Event, LivenessEvent, Message, StandingEvent, Ticket, Transmit};
 use session::{Delta, Edit, Time};
 
 use super::{Arrival, EDGE_MS, Phase, SimEvent, Simulation, Violation};
@@ -52,7 +52,7 @@ impl Simulation {
                     process.exchanges.note_received(from, pressure, acked, now);
                 }
                 if let Some(name) = process.node.view().name_of(from) {
-                    process.liveness.handle_received(name, now);
+                    process.standing.handle_received(name, now);
                 }
                 self.handling_forwarded = forwarded;
                 self.handling_later_ack = later_ack && self.scenario.is_agreed();
@@ -66,7 +66,9 @@ impl Simulation {
                 let connected = self.is_connected(host, peer);
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
                 if present && connected {
-                    process.liveness.handle_heartbeat(&name, beat, now);
+                    process.standing.handle_heartbeat(&name, beat, now);
+                    self.settle(host)?;
+                    let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
                     process.node.handle_heartbeat(incarnation, now);
                 }
             }
@@ -76,7 +78,11 @@ impl Simulation {
             Arrival::Finish(request) => self.finish_request(host, request)?,
             Arrival::Tick => {
                 let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-                process.liveness.handle_tick(now);
+                process.standing.handle_tick(now);
+                process.standing.review(now);
+                self.send_list_reports(host);
+                self.settle(host)?;
+                let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
                 process.node.handle_tick(now);
                 process.exchanges.tick(process.node.view(), now);
                 self.schedule_arrival(TICK_MS * 1_000, host, Arrival::Tick);
@@ -105,8 +111,15 @@ impl Simulation {
     pub(crate) fn settle(&mut self, host: usize) -> Result<(), Violation> {
         let now = self.hosts[host].now(self.now_us);
         self.settle_node(host)?;
-        while let Some(event) = self.poll_liveness(host) {
+        while let Some(event) = self.poll_standing(host) {
             let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
+            let event = match event {
+                StandingEvent::Liveness(event) => event,
+                StandingEvent::Trust(change) => {
+                    process.node.handle_trust(&change, now);
+                    continue;
+                }
+            };
             let mut suspected = None;
             match event {
                 LivenessEvent::Send(name, beat) => {
@@ -119,7 +132,7 @@ impl Simulation {
                     process.note_connection(incarnation, true, now);
                 }
                 LivenessEvent::Suspected(name, incarnation) => {
-                    let is_distant = !process.liveness.is_neighbour(&name);
+                    let is_distant = !process.standing.liveness.is_neighbour(&name);
                     self.coverage.hit_if(is_distant, CoveragePoint::DistantSilent);
                     process.note_connection(incarnation, false, now);
                     suspected = Some(incarnation);
@@ -134,8 +147,25 @@ impl Simulation {
         Ok(())
     }
 
-    fn poll_liveness(&mut self, host: usize) -> Option<LivenessEvent> {
-        self.hosts[host].process.as_mut()?.liveness.poll_event()
+    fn poll_standing(&mut self, host: usize) -> Option<StandingEvent> {
+        self.hosts[host].process.as_mut()?.standing.poll_event()
+    }
+
+    /// A connection loses no report of the list of members: it waits until the peer can take it.
+    fn send_list_reports(&mut self, host: usize) {
+        let Some(mut process) = self.hosts[host].process.take() else { return };
+        let sender = self.hosts[host].name.clone();
+        process.standing.fencing.send_reports(|name, report| {
+            let Some(to) = self.hosts.iter().position(|it| it.name == *name) else { return false };
+            let is_open = !self.network.is_cut(host, to) && !self.hosts[to].paused;
+            let now = self.hosts[to].now(self.now_us);
+            let Some(peer) = self.hosts[to].process.as_mut().filter(|_| is_open) else {
+                return false;
+            };
+            peer.standing.fencing.handle_report(&sender, report.clone(), now);
+            true
+        });
+        self.hosts[host].process = Some(process);
     }
 
     fn settle_node(&mut self, host: usize) -> Result<(), Violation> {
@@ -172,7 +202,7 @@ impl Simulation {
                 }
                 Event::RangeRead(..) => {}
                 Event::Removed => removed = true,
-                Event::Trust(_) => {}
+                Event::GaveUp(_) => {}
                 Event::Violation(peer, violation) => {
                     let detail = format!("reports a violation by {peer:?}: {violation}");
                     return Err(Violation::by(host, "false report of a violation", detail));
@@ -202,7 +232,7 @@ impl Simulation {
             && let Some(process) = &mut self.hosts[host].process
             && let Some(name) = process.node.view().name_of(to)
         {
-            process.liveness.handle_request_sent(name, now);
+            process.standing.liveness.handle_request_sent(name, now);
         }
         self.note_sent_message(host, lane, &envelope);
         self.count(&envelope);

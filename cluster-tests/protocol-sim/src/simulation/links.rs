@@ -282,9 +282,10 @@ impl Simulation {
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
         let mut view = process.node.view().clone();
         if view.is_fixed() && view.started(&name, incarnation) {
-            process.node.handle_view(view, now);
+            process.handle_view(view, now);
         }
-        process.liveness.handle_up(&name, incarnation, now);
+        process.standing.handle_up(&name, incarnation, now);
+        process.standing.fencing.handle_up(name, true);
         self.settle(host)
     }
 
@@ -299,8 +300,10 @@ impl Simulation {
 
     fn link_down(&mut self, host: usize, peer: usize) -> Result<(), Violation> {
         let name = self.hosts[peer].name.clone();
+        let now = self.hosts[host].now(self.now_us);
         if let Some(process) = &mut self.hosts[host].process {
-            process.liveness.handle_down(&name);
+            process.standing.handle_down(&name, now);
+            process.standing.fencing.handle_down(&name);
         }
         self.settle(host)
     }

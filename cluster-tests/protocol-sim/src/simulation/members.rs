@@ -238,7 +238,7 @@ impl Simulation {
         self.coverage.hit_if(process.node.waiting().1 > 0, CoveragePoint::SealDuringWrite);
         self.note_sealed(host, agreed);
         let Some(process) = &mut self.hosts[host].process else { return Ok(()) };
-        process.node.handle_view(agreed.view.clone(), now);
+        process.handle_view(agreed.view.clone(), now);
         self.hosts[host].find_neighbours(&self.settings, now);
         self.trace(|_| format!("n{} adopts view {number:?}", host + 1));
         self.check_view(host)

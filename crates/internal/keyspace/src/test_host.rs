@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use protocol::limits::TICK_MS;
 use protocol::{
     ClockState, Commit, CommitOutcome, Copies, CopyUse, Event, KeyRange, Lifecycle, MemberName,
-    Node, OpenOutcome, Options, OwnCopies, RangePage, ReasonToAsk, Ticket, View,
+    Node, OpenOutcome, Options, OwnCopies, RangePage, ReasonToAsk, Ticket, TrustChange, View,
     is_past_provisional_expiry,
 };
 use session::{
@@ -112,16 +112,16 @@ impl TestHost {
     /// The two nodes have heard nothing of each other for a second.
     pub(crate) fn end_silence(&self) {
         let peer = self.peer.as_ref().unwrap().lock().incarnation();
-        self.with_node(|node, now| node.handle_heartbeat(peer, now));
         self.advance_clock(Duration::from_secs(1));
-        self.with_node(|node, now| node.handle_heartbeat(peer, now));
+        let end = TrustChange::SilenceEnded { peers: vec![peer], heartbeat_of: None };
+        self.with_node(|node, now| node.handle_trust(&end, now));
     }
 
     /// Ends a refusal for lack of a majority.
     pub(crate) fn regain_majority(&self) {
         self.with_node(|node, now| {
-            node.handle_minority(true, now);
-            node.handle_minority(false, now);
+            node.handle_trust(&TrustChange::Withdrawn(true), now);
+            node.handle_trust(&TrustChange::Withdrawn(false), now);
         });
     }
 
@@ -232,7 +232,8 @@ impl Host for TestHost {
     }
 
     fn register(&self, _: WeakKeyspace<Self>) {
-        self.with_node(|node, now| node.handle_peer_need(protocol::PeerNeed::default(), now));
+        let need = TrustChange::Need(protocol::PeerNeed::default());
+        self.with_node(|node, now| node.handle_trust(&need, now));
     }
 
     fn cluster_time(&self) -> Time {

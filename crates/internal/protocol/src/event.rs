@@ -123,16 +123,7 @@ pub enum Event {
     Removed,
     /// A peer broke the protocol: close its connection.
     Violation(Incarnation, Violation),
-    /// Only the first shard reports this, for all of them (rule N7).
-    Trust(TrustChange),
-}
-
-/// Something that bears on whether the copies of this node are current.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum TrustChange {
-    /// This process runs again after a pause.
-    Resumed,
-    /// This node has stopped waiting for these members, which may have writes that it lacks.
+    /// This shard has stopped waiting for these members, which may have writes that it lacks (rule N7).
     GaveUp(Vec<MemberName>),
 }
 
@@ -149,7 +140,7 @@ impl Event {
             | Self::Behind(..)
             | Self::LossAccepted(_)
             | Self::Removed
-            | Self::Trust(_)
+            | Self::GaveUp(_)
             | Self::Violation(..) => None,
         }
     }

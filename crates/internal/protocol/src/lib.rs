@@ -31,8 +31,8 @@
 //! `handle_*` never fails: a protocol error of a peer becomes an [`Event::Violation`].
 //! `docs/internals/protocol.md` defines the rules that the code cites.
 //!
-//! [`Liveness`] runs once per process, beside the shards: heartbeats, suspicion, clock offsets.
-//! So does [`Fencing`], which decides whether the node serves during a network split.
+//! [`Standing`] runs once per process, beside the shards. It decides from heartbeats, pauses and
+//! the list of members whether the process may serve.
 
 mod ack;
 mod capacity;
@@ -65,6 +65,7 @@ mod repair;
 mod reporter;
 mod retry_budget;
 mod session_events;
+mod standing;
 mod store;
 mod touches;
 mod unavailable;
@@ -76,15 +77,11 @@ mod wire_version;
 
 pub use ack::{Ack, AckReport};
 pub use capacity::SurplusGuard;
-pub use cluster::ReasonToAsk;
+pub use cluster::{ReasonToAsk, TrustChange};
 pub use counters::Counters;
 pub use ends::{EndOrigin, SessionEnd};
-pub use event::{
-    CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, TrustChange, UserSession,
-};
-pub use fencing::{
-    Census, Contacts, Fencing, FencingPolicy, SeedListing, TICK_GAP_MS_MAX, Withdrawal,
-};
+pub use event::{CommitOutcome, CommitReceipt, Event, OpenOutcome, Ticket, UserSession};
+pub use fencing::{Census, Fencing, FencingPolicy, SeedListing, Withdrawal};
 pub use handoff::HandoffProgress;
 pub use liveness::{
     ClockState, Heartbeat, Liveness, LivenessEvent, neighbours, next_heartbeat_after,
@@ -103,6 +100,7 @@ pub use options::{Options, UserLimit};
 pub use profile::{AppliedLimit, MemoryUse, NodeProfile};
 pub use range::{KeyRange, RangePage};
 pub use session_events::{SessionChange, SessionDetails, SessionEvent};
+pub use standing::{Standing, StandingEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
 pub use touches::TouchedCopy;
 pub use unavailable::UnavailableReason;

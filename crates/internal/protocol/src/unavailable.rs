@@ -419,7 +419,7 @@ mod tests {
     fn a_minority_that_refuses_writes_never_gives_the_majority_up() {
         let (holders, mut cluster) = member_of(pair());
         cluster.handle_reachable(Incarnation(2), false, NOW);
-        cluster.set_minority(true, NOW);
+        cluster.handle_trust(&crate::TrustChange::Withdrawn(true), NOW);
         let other = Some(UnavailableReason::OtherCluster);
         let later = NOW.plus(RETURN_WITHIN_MS);
         assert_eq!(reasons(&holders, &cluster, later), [None, other, other, other, None]);

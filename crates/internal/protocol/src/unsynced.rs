@@ -102,7 +102,7 @@ impl Unsynced {
                 | Event::Behind(..)
                 | Event::LossAccepted(_)
                 | Event::Removed
-                | Event::Trust(_)
+                | Event::GaveUp(_)
                 | Event::Violation(..) => None,
             };
             let Some((part, without_disk)) = journal.awaited().zip(waits) else {

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::Hello;
-use protocol::{Copies, Liveness, MemberName, Message, View, neighbours};
-use session::{Incarnation, Time};
+use protocol::{Copies, MemberName, Message, View};
+use session::Incarnation;
 use transport::{ClusterName, NodeName};
 
 use self::handshake::hello;
@@ -79,10 +78,7 @@ impl PeerDirectory {
     }
 
     fn new(own: &NodeName, hello: Hello, view: View, is_fixed: bool) -> Self {
-        let mut liveness = Liveness::new(hello.incarnation);
-        let near = neighbours(&view, &member_name(own), NEIGHBOURS_PER_SIDE);
-        liveness.handle_neighbours(near, Time(0));
-        let cluster = Mutex::new(ClusterState::new(view, liveness));
+        let cluster = Mutex::new(ClusterState::new(view));
         Self { hello, own: own.clone(), is_fixed, cluster, names: ReadMostly::default() }
     }
 

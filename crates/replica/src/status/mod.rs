@@ -15,7 +15,7 @@ use session::SessionId;
 
 use crate::cluster::driver::Driver;
 use crate::cluster::meters::MeterStatus;
-use crate::cluster::peers::{ClusterState, member_name};
+use crate::cluster::peers::member_name;
 use crate::config::pending_replication;
 use crate::persistence::{PersistenceStatus, RestoreStatus};
 use crate::refusals::RefusalStatus;
@@ -207,11 +207,9 @@ impl Replica {
             find_risks(&facts).into_iter().partition(|risk| risk.kind.concerns_stop());
         let differing_settings = differing_settings(&facts);
         let progress = facts.progress;
-        let (view, local_health, clock_fault) = {
-            let ClusterState { view, liveness, .. } = &*driver.peers.cluster();
-            let clock_fault = matches!(liveness.clock(), ClockState::Wrong { .. });
-            (view.clone(), liveness.local_health(), clock_fault)
-        };
+        let view = driver.peers.cluster().view.clone();
+        let local_health = driver.standing().liveness.local_health();
+        let clock_fault = matches!(driver.standing().liveness.clock(), ClockState::Wrong { .. });
         let quorum = self.shared.quorum();
         let backups = Backups::of(&view);
         let health = self.health_with(&risks);
@@ -364,7 +362,8 @@ fn peers(driver: &Driver) -> Vec<PeerStatus> {
         }
     });
     let cluster = driver.peers.cluster();
-    let offsets: BTreeMap<_, _> = cluster.liveness.offsets().collect();
+    let offsets: BTreeMap<_, _> =
+        driver.standing().liveness.offsets().map(|(name, ms)| (name.clone(), ms)).collect();
     let peer_status = |peer: transport::PeerStatus| {
         let name = member_name(&peer.name);
         let incarnation =

@@ -2,7 +2,7 @@
 //! process is authoritative.
 
 mod catch_up;
-mod trust;
+mod doubts;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use crate::liveness::ClockState;
 use crate::membership::{Copies, Layout, MemberName, Placement, View};
 use crate::options::Options;
 use catch_up::CatchUp;
-pub use trust::ReasonToAsk;
-use trust::Trust;
+use doubts::Doubts;
+pub use doubts::{ReasonToAsk, TrustChange};
 
 /// The cluster as one shard sees it during one membership of its process.
 #[derive(Clone, Hash)]
@@ -37,7 +37,7 @@ pub(crate) struct Cluster {
     /// When `connected` or the view last changed.
     links_changed: Time,
     /// Only this field outlives a membership.
-    pub(crate) trust: Trust,
+    pub(crate) doubts: Doubts,
     /// Generation and epoch of the last later view that was reported, and when.
     behind: Option<((u64, u64), Time)>,
     catch_up: CatchUp,
@@ -96,7 +96,7 @@ impl Cluster {
             peers: BTreeMap::new(),
             connected: BTreeSet::new(),
             links_changed: now,
-            trust: Trust::default(),
+            doubts: Doubts::default(),
             behind: None,
             catch_up: CatchUp::new(now, others, options.slots()),
             sources: BTreeSet::new(),

@@ -22,9 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use session::{Incarnation, Time};
 
 use self::proofs::Reach;
-pub use self::proofs::{TICK_GAP_MS_MAX, Withdrawal};
+pub use self::proofs::Withdrawal;
 pub use self::seeds::SeedListing;
-pub use self::side::{Census, Contacts};
+pub use self::side::Census;
+pub(crate) use self::side::Contacts;
 use self::side::{Link, Side, Surroundings};
 use self::voting::{SHORTAGE_MS_MAX, Voting};
 use crate::limits::index_max;
@@ -43,9 +44,9 @@ pub enum FencingPolicy {
     Refuse,
 }
 
-/// Whether this process may serve. It runs once per process, beside the shards.
+/// The part of a [`Standing`](crate::Standing) that withdraws it.
 ///
-/// Call [`review`](Self::review) after each `handle_*`, and at each tick.
+/// Call [`review`](crate::Standing::review) after each `handle_*`.
 #[derive(Debug)]
 pub struct Fencing {
     policy: FencingPolicy,
@@ -120,14 +121,12 @@ impl Fencing {
     }
 
     /// The members that the shards must hear; `None` unless there are clients without tokens.
-    #[must_use]
-    pub fn peer_need(&self) -> Option<&PeerNeed> {
+    pub(crate) fn peer_need(&self) -> Option<&PeerNeed> {
         self.has_clients_without_tokens.then_some(&self.peer_need)
     }
 
     /// True if it matters which distant members answer.
-    #[must_use]
-    pub fn counts_members(&self) -> bool {
+    pub(crate) fn counts_members(&self) -> bool {
         self.has_clients_without_tokens
             || self.policy == FencingPolicy::Refuse
             || self.needs_quorum()
@@ -251,14 +250,14 @@ impl Fencing {
     }
 
     /// A process of this node is a member, and has just got a link.
-    pub fn handle_running(&mut self, node: &MemberName) {
+    pub(crate) fn handle_running(&mut self, node: &MemberName) {
         self.around.ended.remove(node);
         self.reviewed = None;
     }
 
     /// An operator says that all members out of reach are gone.
     // Rule regain-quorum (G16).
-    pub fn handle_others_gone(&mut self, contacts: Contacts<'_>, now: Time) {
+    pub(crate) fn handle_others_gone(&mut self, contacts: Contacts<'_>, now: Time) {
         if contacts.own.is_some() {
             self.voting.seize(&Side::of(&self.around, contacts, now), Vec::new());
         } else {
@@ -269,7 +268,7 @@ impl Fencing {
     }
 
     /// Decides anew.
-    pub fn review(&mut self, contacts: Contacts<'_>, now: Time) {
+    pub(crate) fn review(&mut self, contacts: Contacts<'_>, now: Time) {
         let Contacts { view, own, reached } = contacts;
         let is_known = |(epoch, members): &(u64, _)| *epoch == view.epoch && members == reached;
         let is_at_rest = self.voting.is_at_rest() && self.around.ended.is_empty();

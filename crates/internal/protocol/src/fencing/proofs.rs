@@ -22,7 +22,7 @@ use session::{
     Incarnation, SKEW_MS_MAX, SessionKey, Side, SideStanding, Time, Timestamp, VersionVector,
 };
 
-use crate::limits::{HEARTBEAT_MS, RETURN_WITHIN_MS, SUSPECT_MS};
+use crate::limits::{HEARTBEAT_MS, PAUSE_MS, RETURN_WITHIN_MS, SUSPECT_MS};
 
 /// A smaller side counts once it has lasted for this many milliseconds. Peers that are cut off
 /// together are suspected within one heartbeat of each other.
@@ -45,11 +45,8 @@ const WITHDRAWN_MS: u64 = 120_000;
 /// as a whole, and each return into a split fails some requests.
 const SHORT_WITHDRAWN_MS: u64 = 15_000;
 
-/// A process without a tick for this many milliseconds has paused, and its peers may have gone on
-/// as a side without it.
-pub const TICK_GAP_MS_MAX: u64 = SUSPECT_MS;
-
-/// For this many milliseconds after such a pause, a process may not know whom it reaches.
+/// For this many milliseconds after a pause, a process may not know whom it reaches. Its peers may
+/// have gone on as a side without it.
 const JUST_RESUMED_MS: u64 = 5_000;
 
 /// The side in the tokens that must prove nothing. Every side outranks it.
@@ -334,7 +331,7 @@ impl Withdrawal {
     }
 
     fn has_missed_ticks(&self, now: Time) -> bool {
-        self.last_tick.is_some_and(|tick| now.since(tick) > TICK_GAP_MS_MAX)
+        self.last_tick.is_some_and(|tick| now.since(tick) > PAUSE_MS)
     }
 
     fn has_enough_proof(&self, now: Time) -> bool {

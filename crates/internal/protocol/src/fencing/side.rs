@@ -37,13 +37,12 @@ pub(super) enum Link {
 
 /// The view of the shards, and whom they reach.
 #[derive(Clone, Copy, Debug)]
-pub struct Contacts<'a> {
-    /// The view.
-    pub view: &'a View,
+pub(crate) struct Contacts<'a> {
+    pub(crate) view: &'a View,
     /// This process, if it is a member.
-    pub own: Option<Incarnation>,
+    pub(crate) own: Option<Incarnation>,
     /// The members that answer, and this one.
-    pub reached: &'a BTreeSet<Incarnation>,
+    pub(crate) reached: &'a BTreeSet<Incarnation>,
 }
 
 /// The inputs that outlast a review.

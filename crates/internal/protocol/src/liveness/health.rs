@@ -2,7 +2,12 @@
 
 use session::Time;
 
-use crate::limits::{HEARTBEAT_MS, TICK_MS};
+use super::Liveness;
+use crate::limits::{HEARTBEAT_MS, SUSPECT_MS, TICK_MS};
+
+/// If at least this many peers, and more than half of them, fall silent at once, the cause is
+/// probably this process. Fewer may well have crashed together.
+pub(super) const QUIET_PEERS_MIN: usize = 3;
 
 /// Local health of a process that works well.
 pub(super) const HEALTH_MIN: u64 = 1;
@@ -55,13 +60,26 @@ impl Health {
         self.ticked = Some(at.minus(TICK_MS));
     }
 
-    /// Notes a tick. Returns the milliseconds since the last one if they were too many.
-    pub(super) fn tick(&mut self, now: Time) -> Option<u64> {
+    fn tick(&mut self, now: Time) {
         let ticked = self.ticked.replace(now).unwrap_or(now);
-        let late = Some(now.since(ticked)).filter(|ms| *ms > TICK_MS + TICK_LATE_MS);
-        if late.is_some() {
+        if now.since(ticked) > TICK_MS + TICK_LATE_MS {
             self.worsen(now);
         }
-        late
+    }
+}
+
+impl Liveness {
+    /// Judges this process by its own ticks and by the number of silent peers.
+    pub(super) fn check_own_health(&mut self, now: Time) {
+        self.health.tick(now);
+        let near = || self.peers.values().filter(|peer| peer.is_neighbour);
+        let unsuspected = near().filter(|peer| peer.suspected.is_none()).count();
+        let silent = near().filter(|peer| peer.is_silent(SUSPECT_MS, now)).count();
+        let quiet = silent >= QUIET_PEERS_MIN && silent * 2 > unsuspected;
+        if quiet && !self.health.quiet {
+            self.health.worsen(now);
+        }
+        self.health.quiet = quiet;
+        self.health.improve(now);
     }
 }

@@ -1,4 +1,4 @@
-//! Failure detection and clock offsets: once per process, beside its shards.
+//! Failure detection and clock offsets: the part of a [`Standing`](crate::Standing) that hears peers.
 //!
 //! In a small cluster, all members exchange heartbeats. In a large one, heartbeats would be most of
 //! the work of an idle node. So a process exchanges them only with its *neighbours*, and probes a
@@ -10,6 +10,7 @@
 //! health  local health of this process
 //! offset  how far the clocks of peers are ahead
 //! ring    which members are neighbours
+//! signs   when each peer was last heard, and what a pause changes
 //! ```
 //!
 //! A slow process receives heartbeats late, and would suspect healthy peers. So it judges itself
@@ -20,6 +21,7 @@ mod clock;
 mod health;
 mod offset;
 mod ring;
+mod signs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,10 +41,6 @@ const OFFSET_AGE_MS_MAX: u64 = 5_000;
 /// How long a new process waits for the clocks of the others, in milliseconds. When it catches up,
 /// it also skips members that are silent for this long (rule S1).
 const COMPARE_MS_MAX: u64 = SUSPECT_MS;
-
-/// If at least this many peers, and more than half of them, fall silent at once, the cause is
-/// probably this process. Fewer may well have crashed together.
-const QUIET_PEERS_MIN: usize = 3;
 
 /// A longer pause between two heartbeats, in milliseconds, means that one was lost. Both ends may
 /// be off by a tick.
@@ -88,6 +86,8 @@ struct Peer {
     /// For a distant peer: since when a message from it is expected, and when it is probed next.
     expected: Option<(Time, Time)>,
     heard: Time,
+    /// Its last heartbeat or other message; `None` until its first heartbeat.
+    last_sign: Option<Time>,
     /// When [`Liveness::misses_probe`] has sent the probe that is still unanswered.
     probed: Option<Time>,
     /// When it became suspected.
@@ -109,6 +109,7 @@ impl Peer {
             is_neighbour,
             expected: None,
             heard: now,
+            last_sign: None,
             probed: None,
             suspected: None,
             timeout_factor: 1,
@@ -188,8 +189,7 @@ pub struct Liveness {
 impl Liveness {
     /// The liveness of the process `incarnation`: it has no peers yet, and treats all members as
     /// neighbours.
-    #[must_use]
-    pub const fn new(incarnation: Incarnation) -> Self {
+    pub(crate) const fn new(incarnation: Incarnation) -> Self {
         Self {
             incarnation,
             peers: BTreeMap::new(),
@@ -205,7 +205,7 @@ impl Liveness {
     /// This process starts as one of `members`. It relies on its clock only after it has compared
     /// it with a majority, counting itself, or has timed out waiting for them.
     // Rule wrong-clock (H3).
-    pub fn begin_clock_check(&mut self, members: usize, now: Time) {
+    pub(crate) fn begin_clock_check(&mut self, members: usize, now: Time) {
         if members > 1 {
             self.clock = ClockState::Unknown;
             self.comparing = Some((members, now.plus(COMPARE_MS_MAX)));
@@ -221,10 +221,12 @@ impl Liveness {
     }
 
     /// A connection to a member is up, and its process has introduced itself.
-    pub fn handle_up(&mut self, name: &MemberName, incarnation: Incarnation, now: Time) {
-        let is_neighbour = self.is_neighbour(name);
-        if let Some(old) =
-            self.peers.insert(name.clone(), Peer::new(incarnation, is_neighbour, now))
+    pub(crate) fn handle_up(&mut self, name: &MemberName, incarnation: Incarnation, now: Time) {
+        let mut peer = Peer::new(incarnation, self.is_neighbour(name), now);
+        if let Some(old) = self.peers.get(name).filter(|old| old.incarnation == incarnation) {
+            peer.last_sign = old.last_sign.and(Some(now));
+        }
+        if let Some(old) = self.peers.insert(name.clone(), peer)
             && old.incarnation != incarnation
             && old.suspected.is_none()
         {
@@ -236,7 +238,7 @@ impl Liveness {
     }
 
     /// The connection to the member is down.
-    pub fn handle_down(&mut self, name: &MemberName) {
+    pub(crate) fn handle_down(&mut self, name: &MemberName) {
         if let Some(peer) = self.peers.remove(name)
             && peer.suspected.is_none()
         {
@@ -245,7 +247,7 @@ impl Liveness {
     }
 
     /// A heartbeat arrived.
-    pub fn handle_heartbeat(&mut self, name: &MemberName, heartbeat: Heartbeat, now: Time) {
+    pub(crate) fn handle_heartbeat(&mut self, name: &MemberName, heartbeat: Heartbeat, now: Time) {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
         };
@@ -253,6 +255,7 @@ impl Liveness {
             peer.note_heartbeat(now);
         }
         peer.last = Some((heartbeat.sent, now));
+        peer.last_sign = Some(now);
         if let Some((echoed, held_ms)) = heartbeat.echo {
             peer.offset = offset(echoed, heartbeat.sent.minus(held_ms), heartbeat.sent, now)
                 .map(|o| (o, now));
@@ -276,7 +279,7 @@ impl Liveness {
 
     /// Another message arrived from the member. It does not count for a neighbour, which must send
     /// heartbeats.
-    pub fn handle_received(&mut self, name: &MemberName, now: Time) {
+    pub(crate) fn handle_received(&mut self, name: &MemberName, now: Time) {
         if self.peers.get(name).is_some_and(|peer| !peer.is_neighbour) {
             self.note_alive(name, now);
         }
@@ -322,9 +325,8 @@ impl Liveness {
         probed.is_none_or(|at| now.since(at) >= STALLED_MS + STALLED_ROUND_TRIPS * round_trip_ms)
     }
 
-    /// Sends heartbeats and suspects silent peers. Call it every [`TICK_MS`] milliseconds, or at
-    /// the end of an [idle period](Self::begin_idle).
-    pub fn handle_tick(&mut self, now: Time) {
+    /// Sends heartbeats and suspects silent peers.
+    pub(crate) fn handle_tick(&mut self, now: Time) {
         self.check_own_health(now);
         self.send_due_heartbeats(now);
         let has_distant = self.peers.values().any(|peer| !peer.is_neighbour);
@@ -369,7 +371,7 @@ impl Liveness {
     }
 
     /// The next event. Call it until it returns `None`, after every `handle_*`.
-    pub fn poll_event(&mut self) -> Option<LivenessEvent> {
+    pub(crate) fn poll_event(&mut self) -> Option<LivenessEvent> {
         self.events.pop_front()
     }
 
@@ -433,28 +435,6 @@ impl Liveness {
     #[must_use]
     pub const fn local_health(&self) -> u64 {
         self.health.factor
-    }
-
-    /// Judges this process by its own ticks and by the number of silent peers.
-    fn check_own_health(&mut self, now: Time) {
-        if let Some(ms) = self.health.tick(now).filter(|ms| *ms > SUSPECT_MS) {
-            // This process was suspended. Messages that arrived meanwhile are not processed yet.
-            for peer in self.peers.values_mut() {
-                peer.heard = peer.heard.plus(ms).min(now);
-                peer.expected = peer.expected.map(|(since, _)| (since.plus(ms).min(now), now));
-                // It must find out which peers still answer, including distant ones.
-                peer.expect(now, now);
-            }
-        }
-        let near = || self.peers.values().filter(|peer| peer.is_neighbour);
-        let unsuspected = near().filter(|peer| peer.suspected.is_none()).count();
-        let silent = near().filter(|peer| peer.is_silent(SUSPECT_MS, now)).count();
-        let quiet = silent >= QUIET_PEERS_MIN && silent * 2 > unsuspected;
-        if quiet && !self.health.quiet {
-            self.health.worsen(now);
-        }
-        self.health.quiet = quiet;
-        self.health.improve(now);
     }
 
     /// Notes that the member is alive.

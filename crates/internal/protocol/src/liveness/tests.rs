@@ -126,6 +126,11 @@ impl Observer {
         self.liveness.handle_heartbeat(&peer.into(), heartbeat, Time(self.now));
     }
 
+    fn pause(&mut self, ms: u64) {
+        self.now += ms;
+        self.liveness.handle_pause(ms, Time(self.now));
+    }
+
     fn tick(&mut self) {
         self.liveness.handle_tick(Time(self.now));
         for event in drain(&mut self.liveness) {
@@ -155,7 +160,7 @@ fn a_suspended_process_does_not_suspect_healthy_peers() {
     for pause_ms in [1_000, 5_000, 30_000, 3_600_000] {
         let mut observer = Observer::with_peers(6);
         observer.run(5_000, |_| true);
-        observer.now += pause_ms;
+        observer.pause(pause_ms);
         observer.tick();
         assert_eq!(observer.liveness.local_health(), 2);
         observer.run(5_000, |_| true);
@@ -172,7 +177,7 @@ fn a_suspended_process_does_not_suspect_healthy_peers() {
 fn a_peer_that_crashed_during_a_pause_is_suspected() {
     let mut observer = Observer::with_peers(6);
     observer.run(5_000, |_| true);
-    observer.now += 5_000;
+    observer.pause(5_000);
     observer.tick();
     observer.run(5_000, |peer| peer != "c");
     assert_eq!(observer.suspected, [(24_050, Incarnation(3))]);

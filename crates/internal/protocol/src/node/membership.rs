@@ -55,7 +55,6 @@ impl Node {
             return self.handle_removal(now);
         }
         let ViewChange { earlier, before, gone } = self.cluster.adopt(view, now);
-        self.review_contact(now);
         self.counters.views += 1;
         self.reporter.handle_members_changed();
         self.report_losses(earlier.epoch);
@@ -86,7 +85,6 @@ impl Node {
         if !self.is_member() {
             return;
         }
-        self.notice_pause(now);
         self.cluster.handle_removal();
         self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
@@ -152,7 +150,7 @@ impl Node {
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
         let mut cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
-        cluster.trust = std::mem::take(&mut self.cluster.trust).rejoin(now);
+        cluster.doubts = std::mem::take(&mut self.cluster.doubts);
         std::mem::replace(&mut self.cluster, cluster).view
     }
 

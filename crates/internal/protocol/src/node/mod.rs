@@ -161,12 +161,10 @@ impl Node {
         if !self.is_member() {
             return;
         }
-        self.notice_pause(now);
         self.cluster.handle_reachable(peer, reachable, now);
         if reachable {
-            self.note_sign_of_life(peer, now);
+            self.cluster.note_sign_of_life(peer, false, now);
         }
-        self.review_contact(now);
         self.reporter.handle_members_changed();
         self.lanes.forget(peer);
         if reachable {
@@ -216,7 +214,7 @@ impl Node {
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
         }
-        self.note_sign_of_life(from, now);
+        self.cluster.note_sign_of_life(from, false, now);
         // Rule repeat-only-dropped (B7): until now, the peer may have lacked the view.
         if is_first && let Some(outbox) = self.outbox.peer_mut(from) {
             outbox.resend(&mut self.counters, |_| true);
@@ -280,7 +278,6 @@ impl Node {
         if !self.is_member() {
             return self.expire_requests(now);
         }
-        self.notice_pause(now);
         self.tick_catching_up(now);
         self.tick_handoff(now);
         self.tick_outbox(now);

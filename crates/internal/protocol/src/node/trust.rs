@@ -4,10 +4,9 @@
 use session::{Incarnation, SessionKey, Time};
 
 use super::Node;
-use crate::cluster::ReasonToAsk;
-use crate::event::{Event, TrustChange};
+use crate::cluster::{ReasonToAsk, TrustChange};
+use crate::event::Event;
 use crate::liveness::{ClockState, HEARTBEAT_LATE_MS};
-use crate::member_list::PeerNeed;
 use crate::membership::MemberName;
 use crate::message::Lane;
 use crate::store::Store;
@@ -127,58 +126,28 @@ impl Node {
         self.cluster.give_up_owner(owner);
     }
 
-    /// This node serves clients that have no tokens, and withdraws unless it reaches these other
-    /// members.
-    // Rule serve-with-quorum (G14).
-    pub fn handle_peer_need(&mut self, need: PeerNeed, now: Time) {
-        self.cluster.set_peer_need(need);
-        self.review_contact(now);
+    /// The [`Standing`](crate::Standing) of this process has changed.
+    // Rules serve-with-quorum (G14), unknown-is-not-absent (V16).
+    pub fn handle_trust(&mut self, change: &TrustChange, now: Time) {
+        if self.cluster.handle_trust(change, now) {
+            self.begin_catching_up(now);
+        }
+        if let TrustChange::Resumed(pause_ms) = *change {
+            if self.cluster.may_have_missed_writes(now) {
+                self.pending_reads.postpone(pause_ms, now);
+            }
+            self.pending_commits.wait_anew(now.plus(self.options.guarded_wait_ms()));
+        }
     }
 
     /// A heartbeat of a member arrived. This causes no output, and needs no tick.
     pub fn handle_heartbeat(&mut self, from: Incarnation, now: Time) {
-        if self.cluster.note_sign_of_life(from, true, now) {
-            self.begin_catching_up(now);
-        }
+        self.cluster.note_sign_of_life(from, true, now);
     }
 
     /// A test has moved the clock forward. That is no pause: no write has happened meanwhile.
     pub fn handle_skipped_time(&mut self, now: Time) {
         self.cluster.handle_skipped_time(now);
-    }
-
-    /// This process begins or ceases to refuse writes. Meanwhile it calls nothing lost, because the
-    /// other side may have it.
-    // Rule unknown-is-not-absent (V16).
-    pub fn handle_minority(&mut self, is_minority: bool, now: Time) {
-        if self.cluster.set_minority(is_minority, now) {
-            self.begin_catching_up(now);
-        }
-    }
-
-    pub(super) fn note_sign_of_life(&mut self, peer: Incarnation, now: Time) {
-        if self.cluster.note_sign_of_life(peer, false, now) {
-            self.begin_catching_up(now);
-        }
-    }
-
-    pub(super) fn review_contact(&mut self, now: Time) {
-        if self.cluster.review_contact(None, now) {
-            self.begin_catching_up(now);
-        }
-    }
-
-    /// Call it before anything changes the links that this process had before a pause.
-    pub(super) fn notice_pause(&mut self, now: Time) {
-        let Some(pause_ms) = self.cluster.note_tick(now) else { return };
-        if self.cluster.may_have_missed_writes(now) {
-            self.pending_reads.postpone(pause_ms, now);
-        }
-        self.pending_commits.wait_anew(now.plus(self.options.guarded_wait_ms()));
-        // All shards notice the same pause.
-        if self.options.shard == 0 {
-            self.events.push_back(Event::Trust(TrustChange::Resumed));
-        }
     }
 
     /// Compares also with peers that share no slot, to learn whether this node is still a member.
@@ -203,7 +172,7 @@ impl Node {
 
     /// Each shard compares by itself, so this may be the only one that gives these members up.
     pub(super) fn report_given_up(&mut self, members: Vec<MemberName>) {
-        self.events.push_back(Event::Trust(TrustChange::GaveUp(members)));
+        self.events.push_back(Event::GaveUp(members));
     }
 
     /// A silence or a refusal has ended. Comparisons that began earlier may miss the writes of that

@@ -6,7 +6,7 @@ use protocol::limits::{
 };
 use protocol::{
     Ack, Commit, CommitOutcome, KeyRange, Lane, Lifecycle, Message, OpenOutcome, Transmit,
-    UnavailableReason, UserLimit, send_in_order,
+    TrustChange, UnavailableReason, UserLimit, send_in_order,
 };
 use session::reserved::NAMESPACE;
 use session::{Edit, EndReason, SessionKey, Time, UserName};
@@ -62,8 +62,8 @@ fn has_caught_up(net: &Net) -> bool {
 /// The refusal of host 0 ends, and nothing arrives there any more.
 fn end_refusal_in_silence(net: &mut Net) {
     let now = net.now;
-    net.drive(0, |node| node.handle_minority(true, now));
-    net.drive(0, |node| node.handle_minority(false, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(false), now));
     net.isolate(0);
 }
 
@@ -299,11 +299,11 @@ fn a_refusing_node_serves_at_once_and_catches_up_afterwards() {
     let mut net = Net::with_session(3);
     net.lose(is_replication);
     let now = net.now;
-    net.drive(0, |node| node.handle_minority(true, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
     write(&mut net, 1, key(1));
     net.create(1, key(2));
     assert!(!reads_write(&mut net, 0, key(1)) && net.now == now);
-    net.drive(0, |node| node.handle_minority(false, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(false), now));
     assert!(reads_write(&mut net, 0, key(1)));
     assert!(matches!(net.open(0, key(2), None), OpenOutcome::Session { .. }), "a store's read");
 }
@@ -314,7 +314,7 @@ fn a_refusing_node_calls_no_session_missing() {
     let mut net = Net::with_session(3);
     assert_eq!(net.open(0, key(2), None), OpenOutcome::NotFound);
     let now = net.now;
-    net.drive(0, |node| node.handle_minority(true, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
     assert!(net.open(0, key(2), None).is_unavailable());
 }
 
@@ -337,7 +337,7 @@ fn a_node_that_refuses_again_waits_for_no_merge() {
     net.drive(0, |node| node.handle_other_cluster(Time(u64::MAX)));
     end_refusal_in_silence(&mut net);
     let now = net.now;
-    net.drive(0, |node| node.handle_minority(true, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
     assert!(!reads_write(&mut net, 0, key(1)) && net.now.since(now) <= TICK_MS);
 }
 

@@ -1,8 +1,8 @@
 //! A request without a token, at a node that has heard from no peer for a while.
 // Tests rule catch-up-after-silence (N7).
 
-use protocol::limits::{HEARTBEAT_MS, PAUSE_MS, RECONNECT_GRACE_MS, SUSPECT_MS, TICK_MS};
-use protocol::{Ack, Commit, KeyRange, OpenOutcome, TrustChange};
+use protocol::limits::{HEARTBEAT_MS, RECONNECT_GRACE_MS, SUSPECT_MS, TICK_MS};
+use protocol::{Ack, Commit, KeyRange, OpenOutcome};
 use session::Edit;
 use session::reserved::{EXPIRES_AT, NAMESPACE};
 
@@ -166,12 +166,20 @@ fn a_node_that_needs_no_peers_serves_its_copies_from_two_seconds_after_a_cut() {
         let cut = net.now;
         net.run_ms(SILENCE_MS);
         assert!(miss_ms(&mut net) > 0 && net.now.since(cut) <= SUSPECT_MS + TICK_MS);
-        assert!(matches!(net.hosts[0].trust_changes[..], [TrustChange::GaveUp(_)]));
+        assert_eq!(net.hosts[0].given_up.len(), count - 1);
         while net.now.since(cut) < 3 * SUSPECT_MS {
             assert_eq!(miss_ms(&mut net), 0, "{} ms after the cut", net.now.since(cut));
             net.run_ms(TICK_MS);
         }
     }
+}
+
+#[test]
+fn each_shard_reports_whom_it_gives_up() {
+    let mut net = Net::started(2, |options| (options.shard, options.shards) = (1, 2));
+    net.run_ms(SUSPECT_MS);
+    net.isolate(0);
+    net.run_until("the peer is given up", |net| net.hosts[0].given_up == ["b".into()]);
 }
 
 #[test]
@@ -209,17 +217,6 @@ fn a_new_process_of_the_only_peer_raises_no_doubt() {
     net.start(1);
     net.run_ms(SILENCE_MS);
     assert!(!net.node(0).may_have_missed_writes(net.now));
-}
-
-#[test]
-fn bound_pause_ms() {
-    for (gap_ms, has_paused) in [(PAUSE_MS, false), (PAUSE_MS + 1, true)] {
-        let mut net = Net::synced(2);
-        let now = net.now;
-        net.drive(0, |node| node.handle_tick(now));
-        net.drive(0, |node| node.handle_tick(now.plus(gap_ms)));
-        assert_eq!(net.hosts[0].trust_changes.contains(&TrustChange::Resumed), has_paused);
-    }
 }
 
 /// The last two nodes stall in turn. Only the time in which a node runs counts.

@@ -5,7 +5,8 @@ use protocol::limits::{
     WITNESS_WAIT_MS,
 };
 use protocol::{
-    Ack, Commit, CommitOutcome, Message, OpenOutcome, PeerNeed, Ticket, UnavailableReason,
+    Ack, Commit, CommitOutcome, Message, OpenOutcome, PeerNeed, Ticket, TrustChange,
+    UnavailableReason,
 };
 use session::{Edit, SessionKey};
 
@@ -26,10 +27,10 @@ fn guarded(count: usize) -> Net {
 
 fn need_peers(net: &mut Net, host: usize, peers: usize) {
     let now = net.now;
-    net.drive(host, |node| {
-        let members = node.view().members.iter().filter_map(|member| member.incarnation);
-        node.handle_peer_need(PeerNeed::any_of(members, peers), now);
-    });
+    let members = net.node(host).view().members.iter().filter_map(|member| member.incarnation);
+    let need = PeerNeed::any_of(members, peers);
+    net.hosts[host].standing.require(need, now);
+    net.drain(host);
 }
 
 fn write(net: &mut Net, host: usize) -> Ticket {
@@ -257,7 +258,7 @@ fn a_write_that_only_this_node_has_fails_when_the_node_withdraws() {
     let ticket = write(&mut net, 0);
     net.run_ms(SUSPECT_MS + TICK_MS);
     let now = net.now;
-    net.drive(0, |node| node.handle_minority(true, now));
+    net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
     net.run_ms(TICK_MS);
     assert_eq!(net.hosts[0].committed[&ticket], CommitOutcome::Unknown);
     let late = write(&mut net, 0);
@@ -354,7 +355,7 @@ fn the_smaller_side_answers_no_read_without_a_token() {
         net.done(count - 1, ticket);
         assert!(net.open(0, key(1), None).is_unavailable(), "{side} of {count}");
         let now = net.now;
-        net.drive(0, |node| node.handle_minority(true, now));
+        net.drive(0, |node| node.handle_trust(&TrustChange::Withdrawn(true), now));
         let withdrawn = OpenOutcome::Unavailable(UnavailableReason::Withdrawn);
         assert_eq!((net.open(0, key(1), None), net.now), (withdrawn, now));
     }

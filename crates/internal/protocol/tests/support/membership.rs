@@ -198,6 +198,11 @@ impl Net {
     /// `host` gets this view.
     pub(crate) fn deliver_given_view(&mut self, host: usize, view: View) {
         let now = self.time(host);
+        let node = self.node(host);
+        if node.is_member() && view.supersedes(node.view()) {
+            let own = Some(node.incarnation()).filter(|own| view.is_fixed() || view.contains(*own));
+            self.hosts[host].standing.handle_view(&view, own, now);
+        }
         self.drive(host, |node| node.handle_view(view, now));
     }
 

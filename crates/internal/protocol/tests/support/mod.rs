@@ -16,9 +16,9 @@ use protocol::limits::{HEARTBEAT_MS, TICK_MS};
 use protocol::wire::Frame;
 use protocol::wire::parts::{self, Assembler};
 use protocol::{
-    CommitOutcome, Copies, Envelope, Event, Heartbeat, Liveness, LivenessEvent, MemberName,
-    MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent, Ticket,
-    TrustChange, View, Violation,
+    CommitOutcome, Copies, Envelope, Event, Fencing, FencingPolicy, Heartbeat, LivenessEvent,
+    MemberName, MemoryPressure, Message, Node, OpenOutcome, Options, RangePage, SessionEvent,
+    Standing, StandingEvent, Ticket, View, Violation,
 };
 use session::{
     AttributeName, Edit, EncodedValue, Incarnation, SessionId, SessionKey, Slot, Time, UserName,
@@ -61,7 +61,7 @@ pub(crate) struct Host {
     node: Option<Node>,
     /// Random start number of its process.
     start: u64,
-    liveness: Liveness,
+    pub(crate) standing: Standing,
     /// How far its clock is ahead, in milliseconds.
     ahead_ms: u64,
     /// While true, its process gets no ticks, and the packets for it are lost.
@@ -75,7 +75,7 @@ pub(crate) struct Host {
     /// Later epochs that its process has heard of.
     pub(crate) behind: Vec<u64>,
     pub(crate) lost: Vec<Slot>,
-    pub(crate) trust_changes: Vec<TrustChange>,
+    pub(crate) given_up: Vec<MemberName>,
     pub(crate) session_events: Vec<SessionEvent>,
     /// True once its process knows that it is no longer a member.
     pub(crate) removed: bool,
@@ -126,6 +126,12 @@ pub(crate) fn key_in(slot: u16, number: u16) -> SessionKey {
     SessionKey(key)
 }
 
+/// It exchanges no lists: a test says whom a node needs.
+fn standing(name: MemberName) -> Standing {
+    let fencing = Fencing::new(name, FencingPolicy::Serve, &View::fixed([], Copies::All), None);
+    Standing::new(Incarnation(0), fencing)
+}
+
 impl Net {
     pub(crate) fn synced(count: usize) -> Self {
         Self::synced_with(count, |_| {})
@@ -156,7 +162,7 @@ impl Net {
             name: (*name).into(),
             node: None,
             start: 0,
-            liveness: Liveness::new(Incarnation(0)),
+            standing: standing((*name).into()),
             ahead_ms: 0,
             is_paused: false,
             opened: BTreeMap::new(),
@@ -166,7 +172,7 @@ impl Net {
             synced: Vec::new(),
             behind: Vec::new(),
             lost: Vec::new(),
-            trust_changes: Vec::new(),
+            given_up: Vec::new(),
             session_events: Vec::new(),
             removed: false,
             seen: BTreeMap::new(),
@@ -212,7 +218,13 @@ impl Net {
     pub(crate) fn set_link(&mut self, a: usize, b: usize, up: bool) {
         for (host, other) in [(a, b), (b, a)] {
             let (peer, now) = (self.incarnation(other), self.time(host));
-            self.drive(host, |node| node.handle_reachable(peer, up, now));
+            let name = self.hosts[other].name.clone();
+            if up {
+                self.hosts[host].standing.handle_up(&name, peer, now);
+            } else {
+                self.hosts[host].standing.handle_down(&name, now);
+            }
+            self.drain(host);
         }
     }
 
@@ -276,14 +288,15 @@ impl Net {
         let mut options = Options::new(incarnation, self.hosts[host].name.clone());
         (options.jitter_seed, options.session_events) = (host as u64, true);
         (self.options)(&mut options);
-        let (members, now) = (view.members.len(), self.time(host));
-        let jitter_seed = options.jitter_seed;
+        let (jitter_seed, now) = (options.jitter_seed, self.time(host));
+        let target = &mut self.hosts[host];
+        if removed.is_none() {
+            target.standing = standing(target.name.clone());
+        }
+        target.standing.handle_view(&view, Some(incarnation), now);
         let mut node = removed.unwrap_or_else(|| Node::before_join(options));
         node.handle_join(incarnation, jitter_seed, view, now);
-        let target = &mut self.hosts[host];
-        target.liveness = Liveness::new(incarnation);
-        target.liveness.begin_clock_check(members, now);
-        node.handle_clock(target.liveness.clock());
+        node.handle_clock(target.standing.liveness.clock());
         target.node = Some(node);
         target.seen.clear();
         target.synced.clear();
@@ -301,13 +314,12 @@ impl Net {
     fn introduce(&mut self, host: usize, other: usize) {
         let (name, incarnation, now) =
             (self.hosts[other].name.clone(), self.incarnation(other), self.time(host));
-        let node = self.node_mut(host);
-        if node.view().is_fixed() {
-            let mut view = node.view().clone();
+        if self.node(host).view().is_fixed() {
+            let mut view = self.node(host).view().clone();
             view.started(&name, incarnation);
-            node.handle_view(view, now);
+            self.deliver_given_view(host, view);
         }
-        self.hosts[host].liveness.handle_up(&name, incarnation, now);
+        self.hosts[host].standing.handle_up(&name, incarnation, now);
         self.drain(host);
     }
 
@@ -362,59 +374,51 @@ impl Net {
     fn tick(&mut self, host: usize) {
         let now = self.time(host);
         let target = &mut self.hosts[host];
-        if let Some(node) = &mut target.node
-            && !target.is_paused
-        {
-            target.liveness.handle_tick(now);
-            node.handle_tick(now);
-            self.drain(host);
+        if target.node.is_some() && !target.is_paused {
+            target.standing.handle_tick(now);
+            self.drive(host, |node| node.handle_tick(now));
         }
     }
 
     fn deliver(&mut self, packet: Packet) {
         let (now, name) = (self.time(packet.to), self.hosts[packet.from].name.clone());
         let target = &mut self.hosts[packet.to];
-        let Some(node) = &mut target.node else {
-            return;
-        };
-        if target.is_paused {
+        if target.node.is_none() || target.is_paused {
             return;
         }
         match packet.sent {
             Payload::Heartbeat(beat) => {
-                target.liveness.handle_heartbeat(&name, beat, now);
-                node.handle_heartbeat(packet.incarnation, now);
+                target.standing.handle_heartbeat(&name, beat, now);
+                self.drive(packet.to, |node| node.handle_heartbeat(packet.incarnation, now));
             }
             Payload::Frame(bytes) if parts::needs_parts(&bytes) => {
                 let mut assembler = Assembler::default();
                 for part in parts::split(&bytes) {
                     if let Some(envelope) = assembler.handle_part(&part).expect("a valid part") {
-                        node.handle_message(packet.incarnation, envelope, now);
+                        self.handle(packet.to, packet.incarnation, envelope);
                     }
                 }
             }
             Payload::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(envelope)) => {
-                    node.handle_message(packet.incarnation, envelope, now);
+                    self.handle(packet.to, packet.incarnation, envelope)
                 }
                 other => unreachable!("a node wrote {other:?}"),
             },
         }
-        self.drain(packet.to);
     }
 
     /// Calls the node of a host, and collects the output.
     pub(crate) fn drive(&mut self, host: usize, act: impl FnOnce(&mut Node)) {
+        self.observe_standing(host);
         act(self.node_mut(host));
         self.drain(host);
     }
 
-    /// Collects all output of a node and its liveness.
+    /// Collects all output of a node and its standing.
     pub(crate) fn drain(&mut self, host: usize) {
         let now = self.time(host);
-        while let Some(event) = self.hosts[host].liveness.poll_event() {
-            self.observe(host, event, now);
-        }
+        self.observe_standing(host);
         let Some(node) = &mut self.hosts[host].node else {
             return;
         };
@@ -441,7 +445,7 @@ impl Net {
                 Event::Behind(_, epoch) => target.behind.push(epoch),
                 Event::LossAccepted(slots) => target.lost.extend(slots),
                 Event::Removed => target.removed = true,
-                Event::Trust(change) => target.trust_changes.push(change),
+                Event::GaveUp(members) => target.given_up.extend(members),
                 Event::Violation(incarnation, violation) => {
                     target.violations.push((incarnation, violation));
                 }
@@ -455,6 +459,16 @@ impl Net {
             if let Some(to) = to.filter(|_| !lost) {
                 let frame = Frame::Envelope(envelope).encode();
                 self.post(host, to, Payload::Frame(frame));
+            }
+        }
+    }
+
+    fn observe_standing(&mut self, host: usize) {
+        let now = self.time(host);
+        while let Some(event) = self.hosts[host].standing.poll_event() {
+            match event {
+                StandingEvent::Trust(change) => self.node_mut(host).handle_trust(&change, now),
+                StandingEvent::Liveness(event) => self.observe(host, event, now),
             }
         }
     }
@@ -508,6 +522,9 @@ impl Net {
     /// An envelope arrives at `to`, on the connection with the process `from`.
     pub(crate) fn handle(&mut self, to: usize, from: Incarnation, envelope: Envelope) {
         let now = self.time(to);
+        if let Some(name) = self.node(to).view().name_of(from).cloned() {
+            self.hosts[to].standing.handle_received(&name, now);
+        }
         self.drive(to, |node| node.handle_message(from, envelope, now));
     }
 }

@@ -96,6 +96,6 @@ impl Driver {
         let now = self.clock.now();
         let is_overdue =
             self.any_shard(|node| node.overdue_peers(now).any(|it| it.process == process));
-        !is_overdue && self.peers.cluster().liveness.answering().any(|it| it == process)
+        !is_overdue && self.standing().liveness.answering().any(|it| it == process)
     }
 }

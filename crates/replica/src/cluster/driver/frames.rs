@@ -42,8 +42,8 @@ impl Driver {
         match (decoded, lane) {
             (Ok(Frame::Heartbeat(beat)), transport::Lane::Control) => {
                 let name = member_name(peer);
-                self.with_cluster(|cluster, now| {
-                    cluster.liveness.handle_heartbeat(&name, beat, now);
+                self.with_cluster(|_, now| {
+                    self.standing().handle_heartbeat(&name, beat, now);
                     self.take_time(peer, beat.sent);
                     self.idle_period.handle_heartbeat(beat.sent, now);
                 });

@@ -35,8 +35,9 @@ impl Driver {
     pub(crate) fn misses_probe(&self, process: Incarnation) -> bool {
         let round_trip = self.peers.name_of(process).and_then(|it| self.endpoint.round_trip(&it));
         let mut is_silent = false;
-        self.with_cluster(|cluster, now| {
-            is_silent = cluster.liveness.misses_probe(process, round_trip.map_or(0, millis), now);
+        self.with_cluster(|_, now| {
+            is_silent =
+                self.standing().liveness.misses_probe(process, round_trip.map_or(0, millis), now);
         });
         is_silent
     }

@@ -43,7 +43,7 @@ impl Driver {
     /// that clock alone must not make this node delete its sessions.
     // Rule start-at-cluster-time (H5).
     fn time_for(&self, log: &LogControl) -> Option<Time> {
-        let liveness = &self.peers.cluster().liveness;
+        let liveness = &self.standing().liveness;
         let own_time = self.clock.now();
         if let ClockState::Wrong { cluster_ahead_ms } = liveness.clock()
             && log.expires_within(cluster_ahead_ms, own_time)

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use membership_machine::MembershipMessage;
-use protocol::limits::NEIGHBOURS_PER_SIDE;
 use protocol::wire::{Frame, Hello};
-use protocol::{ClockState, Node, View, neighbours};
+use protocol::{Node, View};
 use session::{Incarnation, Time};
 use transport::NodeName;
 
@@ -25,7 +24,8 @@ impl Driver {
             let name = member_name(peer);
             let incarnation = if self.peers.is_fixed() {
                 if cluster.view.started(&name, announced) {
-                    let view = cluster.view.clone();
+                    let view = &cluster.view;
+                    self.tell_view(view, now);
                     self.call_all(|node, now| node.handle_view(view.clone(), now));
                 }
                 Some(announced)
@@ -34,15 +34,14 @@ impl Driver {
             };
             self.peers.set_incarnation(peer, incarnation);
             if let Some(incarnation) = incarnation {
-                cluster.liveness.handle_up(&name, incarnation, now);
-                self.fencing().handle_running(&name);
+                self.standing().handle_up(&name, incarnation, now);
             }
             self.profiles.lock().forget(&name);
             self.fencing().handle_up(name.clone(), hello.has_lists());
             cluster.connections.insert(name, ConnectedProcess { announced, incarnation });
             // Under the lock, so that the profile and the list precede the first status and heartbeat.
             self.send_profiles(cluster);
-            self.review_fencing(cluster, now);
+            self.review_standing(&cluster.view, now);
         });
         self.notify_membership(MembershipEvent::Connected(peer.clone()));
     }
@@ -54,8 +53,8 @@ impl Driver {
             cluster.connections.remove(&name);
             self.fencing().handle_down(&name);
             self.profiles.lock().forget(&name);
-            cluster.liveness.handle_down(&name);
-            self.review_fencing(cluster, now);
+            self.standing().handle_down(&name, now);
+            self.review_standing(&cluster.view, now);
         });
         self.notify_membership(MembershipEvent::Disconnected(peer.clone()));
     }
@@ -79,22 +78,23 @@ impl Driver {
                 layouts = ?Vec::from_iter(view.layouts.iter().map(|layout| layout.epoch)),
                 "adopting a view"
             );
+            self.tell_view(view, now);
             if before != after {
-                self.standing.send_modify(|standing| standing.is_member = false);
+                self.service.send_modify(|service| service.is_member = false);
                 self.call_all(Node::handle_removal);
             }
             match after {
                 Some(incarnation) if before != after => {
                     tracing::info!("this node is a member of {}", describe_cluster(view));
                     tracing::debug!(view.epoch, incarnation = incarnation.0, "joined");
-                    cluster.start_as(incarnation, now);
-                    self.join(incarnation, view, cluster.liveness.clock());
+                    cluster.forget_incarnations();
+                    self.join(incarnation, view);
                 }
                 Some(_) => self.call_all(|node, now| node.handle_view(view.clone(), now)),
                 None => {}
             }
             self.match_connections(cluster, now);
-            self.review_fencing(cluster, now);
+            self.review_standing(&cluster.view, now);
         });
         self.log_catch_up();
         self.update_synced();
@@ -102,15 +102,16 @@ impl Driver {
 
     /// Tells the shards that this process is the member `incarnation`, and lets requests in.
     // Rule return-with-data (V11).
-    pub(super) fn join(&self, incarnation: Incarnation, view: &View, clock: ClockState) {
+    pub(super) fn join(&self, incarnation: Incarnation, view: &View) {
+        let clock = self.standing().liveness.clock();
         self.synced_in.lock().clear();
         self.call_all(|node, now| {
             node.handle_join(incarnation, self.options.jitter_seed, view.clone(), now);
             node.handle_clock(clock);
         });
-        self.standing.send_modify(|standing| {
-            standing.is_member = true;
-            standing.has_served |= !self.holds_requests();
+        self.service.send_modify(|service| {
+            service.is_member = true;
+            service.has_served |= !self.holds_requests();
         });
     }
 
@@ -133,9 +134,7 @@ impl Driver {
                 self.endpoint.displace(&peer, &Mismatch::Superseded.to_string());
             }
         }
-        let ClusterState { view, liveness, connections, .. } = cluster;
-        let near = neighbours(view, &self.peers.own_name(), NEIGHBOURS_PER_SIDE);
-        liveness.handle_neighbours(near, now);
+        let ClusterState { view, connections, .. } = cluster;
         for (name, connection) in connections {
             let incarnation = member_incarnation(view, name, connection.announced);
             if incarnation == connection.incarnation {
@@ -146,11 +145,8 @@ impl Driver {
                 self.peers.set_incarnation(&peer, incarnation);
             }
             match incarnation {
-                Some(incarnation) => {
-                    liveness.handle_up(name, incarnation, now);
-                    self.fencing().handle_running(name);
-                }
-                None => liveness.handle_down(name),
+                Some(incarnation) => self.standing().handle_up(name, incarnation, now),
+                None => self.standing().handle_down(name, now),
             }
         }
     }
@@ -159,7 +155,7 @@ impl Driver {
     // Rule remove-confirmed-failures (D5).
     pub(crate) fn probe(&self, reported_suspects: &BTreeSet<Incarnation>) {
         if !reported_suspects.is_empty() {
-            self.with_cluster(|cluster, now| cluster.liveness.ask(reported_suspects, now));
+            self.with_cluster(|_, now| self.standing().liveness.ask(reported_suspects, now));
             self.idle_period.end();
         }
     }
@@ -192,12 +188,7 @@ impl Driver {
 
     /// The other members that do not answer.
     pub(crate) fn unreachable_members(&self) -> BTreeSet<Incarnation> {
-        let cluster = self.peers.cluster();
-        let answering: BTreeSet<Incarnation> = cluster.liveness.answering().collect();
-        let own = self.peers.own_incarnation(&cluster.view);
-        let others =
-            cluster.view.members.iter().filter_map(|m| m.incarnation).filter(|m| Some(*m) != own);
-        others.filter(|incarnation| !answering.contains(incarnation)).collect()
+        self.standing().unreachable()
     }
 
     /// The incarnation of this process, if it is a member.

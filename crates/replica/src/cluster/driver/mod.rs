@@ -8,20 +8,19 @@ mod commands;
 mod create;
 mod ended_peers;
 mod ends;
-mod fencing;
 mod frames;
 mod idle;
 #[cfg(feature = "keyspace")]
 mod keys;
 mod log;
 mod members;
-mod pause_recovery;
 mod profiles;
 mod route;
 mod serving;
 mod session_events;
 mod shard;
 mod small_member;
+mod standing;
 mod surplus;
 mod tick;
 mod time;
@@ -37,8 +36,7 @@ use parking_lot::Mutex;
 use protocol::persistence::Unrestored;
 use protocol::wire::Frame;
 use protocol::{
-    Event, Lane, ListState, LivenessEvent, MemberName, Node, Options, SurplusGuard, Transmit,
-    send_in_order,
+    Event, Lane, ListState, MemberName, Node, Options, SurplusGuard, Transmit, send_in_order,
 };
 use session::{SessionKey, Slot, Time};
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, watch};
@@ -47,15 +45,14 @@ use transport::{Endpoint, NodeName};
 pub(crate) use self::commands::IfWithdrawn;
 pub(crate) use self::create::Creation;
 pub(crate) use self::ends::END_ORIGIN;
-use self::fencing::SharedFencing;
-pub(crate) use self::fencing::withdrawn_message;
 use self::idle::IdlePeriod;
-use self::pause_recovery::PauseRecovery;
 pub(crate) use self::profiles::PROFILE_INTERVAL;
 use self::profiles::Profiles;
-use self::serving::Standing;
+use self::serving::Service;
 pub(crate) use self::session_events::Report;
 use self::shard::{Output, Shard};
+use self::standing::SharedStanding;
+pub(crate) use self::standing::withdrawn_message;
 pub(crate) use self::surplus::EVICTED;
 pub(crate) use self::tick::FULL;
 use crate::cluster::clock::Clock;
@@ -84,13 +81,13 @@ pub(crate) struct Driver {
     pub(crate) endpoint: Endpoint,
     pub(crate) peers: PeerDirectory,
     profiles: Mutex<Profiles>,
-    fencing: SharedFencing,
+    standing: SharedStanding,
     pub(crate) meters: Meters,
     /// `None` without `persistence.dir`.
     pub(crate) log: Option<Arc<LogControl>>,
     /// Requests wait here until this process serves. Changed only under the lock of
     /// [`ClusterState`].
-    standing: watch::Sender<Standing>,
+    service: watch::Sender<Service>,
     /// Why a request was last answered "unavailable", and when.
     last_unavailable: Mutex<Option<unavailable::FailedRequest>>,
     /// The members that a shard has last given up, and when that was logged.
@@ -101,7 +98,6 @@ pub(crate) struct Driver {
     synced_in: Mutex<BTreeMap<u64, u16>>,
     /// The members to catch up with, as the debug log has last named them.
     logged_sources: Mutex<BTreeSet<MemberName>>,
-    pause_recovery: Mutex<PauseRecovery>,
     pub(crate) idle_period: IdlePeriod,
     /// To the membership task; `None` if the configuration fixes the members.
     membership_events: Option<mpsc::Sender<MembershipEvent>>,
@@ -170,7 +166,7 @@ impl Driver {
         for node in &mut nodes {
             node.handle_user_limit(profiles.applied_limit(), clock.now());
         }
-        let fencing = SharedFencing::new(config, &peers, list);
+        let standing = SharedStanding::new(config, &peers, list);
         let driver = Self {
             shards: nodes.into_iter().map(Shard::new).map(Mutex::new).collect(),
             unrestored: Mutex::default(),
@@ -182,16 +178,15 @@ impl Driver {
             endpoint,
             peers,
             profiles: Mutex::new(profiles),
-            fencing,
+            standing,
             meters: Meters::default(),
             log,
-            standing: watch::Sender::default(),
+            service: watch::Sender::default(),
             last_unavailable: Mutex::default(),
             last_given_up: Mutex::default(),
             synced: watch::Sender::new(false),
             synced_in: Mutex::default(),
             logged_sources: Mutex::default(),
-            pause_recovery: Mutex::default(),
             idle_period: IdlePeriod::default(),
             membership_events,
             queued_messages: PeerQuota::default(),
@@ -210,13 +205,10 @@ impl Driver {
             messages: OnceLock::new(),
         };
         if driver.peers.is_fixed() {
-            let (view, clock) = {
-                let ClusterState { view, liveness, .. } = &mut *driver.peers.cluster();
-                liveness.begin_clock_check(view.members.len(), driver.clock.now());
-                (view.clone(), liveness.clock())
-            };
+            let view = driver.peers.cluster().view.clone();
+            driver.tell_view(&view, driver.clock.now());
             driver.review_fixed_log();
-            driver.join(driver.options.incarnation, &view, clock);
+            driver.join(driver.options.incarnation, &view);
             driver.update_synced();
         }
         driver
@@ -262,35 +254,7 @@ impl Driver {
     fn with_cluster(&self, change: impl FnOnce(&mut ClusterState, Time)) {
         let mut cluster = self.peers.cluster();
         change(&mut cluster, self.clock.now());
-        while let Some(event) = cluster.liveness.poll_event() {
-            match event {
-                LivenessEvent::Send(name, beat) => {
-                    if let Ok(peer) = name.0.parse() {
-                        self.send(&peer, transport::Lane::Control, &Frame::Heartbeat(beat));
-                    }
-                }
-                LivenessEvent::Reachable(name, incarnation) => {
-                    tracing::info!(address = self.address_of(&name), "{name} is reachable");
-                    self.call_all(|node, now| node.handle_reachable(incarnation, true, now));
-                }
-                LivenessEvent::Suspected(name, incarnation) => {
-                    if cluster.view.members.iter().any(|it| it.name == name && !it.leaving) {
-                        tracing::warn!(address = self.address_of(&name), "{name} does not answer");
-                    }
-                    self.call_all(|node, now| node.handle_reachable(incarnation, false, now));
-                    self.notify_membership(MembershipEvent::Changed);
-                }
-                LivenessEvent::Clock(state) => {
-                    self.clock.note(state, cluster.view.members.len());
-                    self.call_all(|node, _| node.handle_clock(state));
-                }
-            }
-        }
-    }
-
-    /// For a log line about this member.
-    fn address_of(&self, name: &MemberName) -> Option<String> {
-        self.endpoint.address_of(&name.0.parse().ok()?)
+        self.carry_out_standing(&cluster.view);
     }
 
     fn call_all(&self, mut call: impl FnMut(&mut Node, Time)) {
@@ -343,7 +307,7 @@ impl Driver {
                 self.update_synced();
                 self.notify_membership(MembershipEvent::Changed);
             }
-            Event::Trust(change) => self.handle_trust_change(change),
+            Event::GaveUp(members) => self.log_given_up(members),
             Event::Behind(..) => self.notify_membership(MembershipEvent::Changed),
             Event::LossAccepted(slots) => {
                 self.unreported_lost_slots.fetch_add(slots.len(), Ordering::Relaxed);

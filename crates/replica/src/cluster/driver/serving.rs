@@ -12,7 +12,7 @@ use crate::limits::{FIRST_JOIN_TIMEOUT, REJOIN_TIMEOUT};
 
 /// This process serves while both fields are true.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct Service {
     /// True while all shards are members.
     pub(super) is_member: bool,
     /// True once it has been a member that did not hold its requests.
@@ -22,12 +22,12 @@ pub(super) struct Standing {
 impl Driver {
     /// True if this process is a member.
     pub(crate) fn is_member(&self) -> bool {
-        self.standing.borrow().is_member
+        self.service.borrow().is_member
     }
 
     /// True if this process serves or has served as a member.
     pub(crate) fn has_joined(&self) -> bool {
-        self.standing.borrow().has_served
+        self.service.borrow().has_served
     }
 
     /// Lets requests wait as if this process were not yet a member, or lets them in. Without effect
@@ -45,7 +45,7 @@ impl Driver {
         // This process joins under the same lock.
         self.with_cluster(|_, _| {
             self.holds_requests.store(holds, Ordering::Relaxed);
-            self.standing.send_modify(|it| it.has_served |= it.is_member && !holds);
+            self.service.send_modify(|it| it.has_served |= it.is_member && !holds);
         });
         self.update_synced();
     }
@@ -88,9 +88,9 @@ impl Driver {
         // The clock of a starting process may be set meanwhile.
         let remaining_ms = deadline.since(self.clock.now());
         let is_starting = !self.has_joined();
-        let mut standing = self.standing.subscribe();
+        let mut service = self.service.subscribe();
         loop {
-            let serving = standing.wait_for(|it| it.is_member && it.has_served);
+            let serving = service.wait_for(|it| it.is_member && it.has_served);
             let serves = tokio::time::timeout(REJOIN_TIMEOUT, serving).await.is_ok();
             let is_late = match is_starting {
                 true => self.started.elapsed() >= FIRST_JOIN_TIMEOUT,

@@ -29,23 +29,25 @@ impl Driver {
         let traffic = self.peers.take_traffic();
         let mut lost = Vec::new();
         self.with_cluster(|cluster, now| {
+            let mut standing = self.standing();
             // The peer may have answered before it was asked. The cost is one needless probe.
             for Traffic { peer, asked, received } in &traffic {
                 if *received {
-                    cluster.liveness.handle_received(peer, now);
+                    standing.handle_received(peer, now);
                 }
                 if *asked {
-                    cluster.liveness.handle_request_sent(peer, now);
+                    standing.liveness.handle_request_sent(peer, now);
                 }
             }
-            cluster.liveness.handle_tick(now);
+            standing.handle_tick(now);
             // A process that is not a member yet receives no heartbeats.
             if self.peers.own_incarnation(&cluster.view).is_some() {
-                lost.extend(cluster.liveness.suspected_for(LINK_LOST_MS, now).cloned());
+                lost.extend(standing.liveness.suspected_for(LINK_LOST_MS, now).cloned());
             }
             // The next connection starts with a clean record.
-            lost.iter().for_each(|name| cluster.liveness.handle_down(name));
-            self.review_fencing(cluster, now);
+            lost.iter().for_each(|name| standing.handle_down(name, now));
+            drop(standing);
+            self.review_standing(&cluster.view, now);
         });
         for name in lost {
             if let Ok(peer) = name.0.parse() {
@@ -70,7 +72,7 @@ impl Driver {
             }
         });
         for owner in to_probe {
-            self.with_cluster(|cluster, now| cluster.liveness.probe(owner, now));
+            self.with_cluster(|_, now| self.standing().liveness.probe(owner, now));
         }
         // Rule ack-level (C1): the next step of a command may be in another shard.
         for owner in timed_out {

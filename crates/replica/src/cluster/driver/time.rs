@@ -43,15 +43,15 @@ impl Driver {
     #[cfg(feature = "testing")]
     pub(crate) fn advance_clock(&self, by: std::time::Duration) {
         self.has_skipped_time.store(true, Ordering::Relaxed);
-        {
-            // No shard may see the step before it is told, or it would take the step for a pause.
+        self.with_cluster(|_, _| {
+            // Nothing may see the step before it is told, or it would take the step for a pause.
             let mut shards = Vec::from_iter(self.shards.iter().map(parking_lot::Mutex::lock));
             self.clock.advance(by);
             for shard in &mut shards {
                 shard.node.handle_skipped_time(self.clock.now());
             }
-        }
-        self.peers.cluster().liveness.forget_offsets();
+            self.standing().handle_skipped_time(millis(by), self.clock.now());
+        });
         self.hurry_touches();
     }
 
@@ -79,7 +79,7 @@ impl Driver {
     // Rule monotonic-time (H2).
     pub(super) fn adjust_clock(&self) {
         let others = {
-            let liveness = &self.peers.cluster().liveness;
+            let liveness = &self.standing().liveness;
             let now = self.clock.now();
             PeerClocks {
                 most_ahead_ms: liveness.median_offset_ms(now).unwrap_or(0),
@@ -89,7 +89,7 @@ impl Driver {
         let adjusted = self.clock.adjust(others);
         if adjusted == ClockAdjustment::Set {
             tracing::warn!("the clock was behind and was stepped forward");
-            self.peers.cluster().liveness.forget_offsets();
+            self.standing().liveness.forget_offsets();
         }
         let is_refused = adjusted == ClockAdjustment::Refused;
         if self.refuses_wall_clock.swap(is_refused, Ordering::Relaxed) != is_refused && is_refused {

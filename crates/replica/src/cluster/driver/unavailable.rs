@@ -4,9 +4,8 @@
 
 use std::time::Duration;
 
-use protocol::limits::PAUSE_MS;
 use protocol::persistence::Unrestored;
-use protocol::{ClockState, TrustChange, UnavailableReason};
+use protocol::{ClockState, MemberName, UnavailableReason};
 use session::Incarnation;
 use tokio::time::Instant;
 
@@ -85,22 +84,14 @@ impl Driver {
     }
 
     pub(super) fn pause_reason(&self) -> Option<UnavailableReason> {
-        if !self.pause_recovery.lock().has_begun() {
-            return None;
-        }
-        // Not under the lock: a shard may report a pause while the cluster is locked.
-        let all_answer = self.unreachable_members().is_empty();
-        let is_active = self.pause_recovery.lock().is_active(Instant::now(), all_answer);
-        is_active.then_some(UnavailableReason::Paused)
+        self.standing().is_recovering(self.clock.now()).then_some(UnavailableReason::Paused)
     }
 
     fn clock_reason(&self) -> Option<UnavailableReason> {
-        let cluster = self.peers.cluster();
-        let ClockState::Wrong { cluster_ahead_ms } = cluster.liveness.clock() else { return None };
-        Some(UnavailableReason::WrongClock {
-            cluster_ahead_ms,
-            members: cluster.view.members.len(),
-        })
+        let clock = self.standing().liveness.clock();
+        let ClockState::Wrong { cluster_ahead_ms } = clock else { return None };
+        let members = self.peers.cluster().view.members.len();
+        Some(UnavailableReason::WrongClock { cluster_ahead_ms, members })
     }
 
     fn catch_up_reason(&self) -> Option<UnavailableReason> {
@@ -124,34 +115,18 @@ impl Driver {
 
     // --- what the membership task and the ticks report ---
 
-    /// This process runs again after a pause.
-    pub(crate) fn note_resumed(&self, now: Instant) {
-        tracing::warn!(
-            "this process was paused for more than {:?}",
-            Duration::from_millis(PAUSE_MS)
-        );
-        self.pause_recovery.lock().note_resumed(now);
-    }
-
-    pub(super) fn handle_trust_change(&self, change: TrustChange) {
-        match change {
-            TrustChange::Resumed => self.note_resumed(Instant::now()),
-            TrustChange::GaveUp(members) => {
-                let mut last = self.last_given_up.lock();
-                if last.as_ref().is_some_and(|(it, at)| *it == members && at.elapsed() < SAME_WAIT)
-                {
-                    return;
-                }
-                let names =
-                    Vec::from_iter(members.iter().map(|it| it.0.escape_debug().to_string()));
-                tracing::warn!(
-                    "this node has stopped waiting for {}, and serves its own copies: they lack \
-                     any writes that only those members have",
-                    names.join(", ")
-                );
-                *last = Some((members, Instant::now()));
-            }
+    pub(super) fn log_given_up(&self, members: Vec<MemberName>) {
+        let mut last = self.last_given_up.lock();
+        if last.as_ref().is_some_and(|(it, at)| *it == members && at.elapsed() < SAME_WAIT) {
+            return;
         }
+        let names = Vec::from_iter(members.iter().map(|it| it.0.escape_debug().to_string()));
+        tracing::warn!(
+            "this node has stopped waiting for {}, and serves its own copies: they lack any writes \
+             that only those members have",
+            names.join(", ")
+        );
+        *last = Some((members, Instant::now()));
     }
 
     /// For this time from now on, another cluster may hold sessions that this one lacks. Each call

@@ -191,7 +191,7 @@ impl MembershipTask {
             let connection = ObservedConnection {
                 start: connected.announced.0,
                 is_member: connected.incarnation.is_some(),
-                exchanges_heartbeats: cluster.liveness.is_neighbour(name),
+                exchanges_heartbeats: self.driver.standing().liveness.is_neighbour(name),
                 memory: self.driver.memory_of(name),
             };
             (name.clone(), connection)

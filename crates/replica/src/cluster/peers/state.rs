@@ -1,17 +1,16 @@
 //! The current view, and which processes of its members are connected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use protocol::{Liveness, MemberName, View};
-use session::{Incarnation, Time};
+use protocol::{MemberName, View};
+use session::Incarnation;
 
-/// The view, with the connections and liveness of its members. Its lock is held while the shards
+/// The view, with the connections of its members. Its lock is held while the shards
 /// are informed of a change, so that all shards see changes in the same order. Never lock it while
 /// holding a shard.
 #[derive(Debug)]
 pub(crate) struct ClusterState {
     pub(crate) view: View,
-    pub(crate) liveness: Liveness,
     pub(crate) connections: BTreeMap<MemberName, ConnectedProcess>,
     /// The previous process of each member, by its start number. It may still run: a new view does
     /// not stop old processes.
@@ -19,8 +18,8 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
-    pub(super) fn new(view: View, liveness: Liveness) -> Self {
-        Self { view, liveness, connections: BTreeMap::new(), replaced: BTreeMap::new() }
+    pub(super) const fn new(view: View) -> Self {
+        Self { view, connections: BTreeMap::new(), replaced: BTreeMap::new() }
     }
 
     /// Adopts a newer view.
@@ -41,22 +40,13 @@ impl ClusterState {
         self.view = view.clone();
     }
 
-    /// The members that answer, and the member `own`, which is this process.
-    pub(crate) fn reached_members(&self, own: Option<Incarnation>) -> BTreeSet<Incarnation> {
-        let answering: BTreeSet<Incarnation> = self.liveness.answering().collect();
-        let members = self.view.members.iter().filter_map(|member| member.incarnation);
-        members.filter(|member| Some(*member) == own || answering.contains(member)).collect()
-    }
-
     /// True if another process of that name has replaced the one with this start number.
     pub(crate) fn is_replaced(&self, name: &MemberName, start: Incarnation) -> bool {
         self.replaced.get(name) == Some(&start)
     }
 
-    /// Makes this process the member `incarnation`. Restarts the liveness checks of all peers.
-    pub(crate) fn start_as(&mut self, incarnation: Incarnation, now: Time) {
-        self.liveness = Liveness::new(incarnation);
-        self.liveness.begin_clock_check(self.view.members.len(), now);
+    /// This process has joined, and must match its connections with the members anew.
+    pub(crate) fn forget_incarnations(&mut self) {
         self.connections.values_mut().for_each(|connection| connection.incarnation = None);
     }
 }

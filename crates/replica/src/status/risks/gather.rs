@@ -30,7 +30,7 @@ impl Shared {
         let name = driver.peers.own_name();
         let (view, silent) = {
             let cluster = driver.peers.cluster();
-            let answering: BTreeSet<_> = cluster.liveness.answering().collect();
+            let answering: BTreeSet<_> = driver.standing().liveness.answering().collect();
             let mut silent = BTreeSet::new();
             for member in cluster.view.members.iter().filter(|member| member.name != name) {
                 if !member.incarnation.is_some_and(|it| answering.contains(&it)) {

@@ -124,7 +124,7 @@ async fn a_node_that_has_withdrawn_fails_each_read_at_once() {
     let [host, _peer] = TestHost::pair();
     let keys = host.keyspace();
     set(&keys).await;
-    host.with_node(|node, now| node.handle_minority(true, now));
+    host.with_node(|node, now| node.handle_trust(&protocol::TrustChange::Withdrawn(true), now));
     assert_eq!(keys.get_local(KEY, |_| ()), None);
     assert_eq!(keys.get(KEY).now_or_never(), Some(Err(crate::KeyspaceError::NotReady)));
 }

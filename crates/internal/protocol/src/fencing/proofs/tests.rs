@@ -387,7 +387,7 @@ fn a_stopping_node_that_misses_nobody_names_no_side() {
 fn bound_tick_gap_ms_max_and_just_resumed_ms() {
     let mut last = TestNode::split(&[3], 3);
     let mut paused = TestNode::start(&[1, 2, 3], 3);
-    paused.now = paused.now.plus(TICK_GAP_MS_MAX);
+    paused.now = paused.now.plus(PAUSE_MS);
     assert_eq!(paused.write().side, None);
     paused.now = paused.now.plus(1);
     assert_eq!(paused.write().side, Some(EMPTY_SIDE), "even before its first tick");

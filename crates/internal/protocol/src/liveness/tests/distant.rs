@@ -188,6 +188,7 @@ fn distant_peers_get_the_timeout_of_most_neighbours() {
 #[test]
 fn a_suspended_process_probes_all_members() {
     let mut liveness = in_a_large_cluster();
+    liveness.handle_pause(10_000, Time(30_000));
     liveness.handle_tick(Time(30_000));
     assert_eq!(distant_events(&mut liveness), ["probed"]);
     liveness.handle_tick(Time(30_050));

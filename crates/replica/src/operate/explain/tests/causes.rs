@@ -8,8 +8,8 @@ use axum::routing::get;
 use protocol::UnavailableReason;
 use protocol::persistence::Unrestored;
 use session::{Slot, Time};
-use tokio::time::Instant;
 
+use crate::cluster::driver::millis;
 use crate::limits::SHARDS;
 use crate::persistence::Stores as _;
 use crate::testing::Browser;
@@ -81,7 +81,10 @@ async fn logs_are_named_while_they_may_have_the_session() {
 async fn a_cause_of_the_whole_node_comes_before_that_of_the_shard() {
     let mut visit = Visit::without_session().await;
     visit.replica.shared.driver.expect_other_cluster(LONG);
-    visit.replica.shared.driver.note_resumed(Instant::now() + LONG);
+    let now = visit.replica.shared.driver.clock.now();
+    for tick in [now, now.plus(millis(LONG))] {
+        visit.replica.shared.driver.standing().handle_tick(tick);
+    }
     assert_eq!(
         visit.assert_all_name(UnavailableReason::Paused).await,
         StatusCode::SERVICE_UNAVAILABLE

@@ -1,20 +1,22 @@
-//! Tells the [`Fencing`] of this node whom it reaches and who visits it, and carries out what that
+//! Tells the [`Standing`] of this process whom it reaches and who visits it, and carries out what that
 //! decides.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use protocol::limits::{NEIGHBOURS_PER_SIDE, PAUSE_MS};
 use protocol::wire::Frame;
 use protocol::{
-    Census, Contacts, Fencing, FencingPolicy, ListReport, ListState, MemberName, PeerNeed,
-    TICK_GAP_MS_MAX, UnavailableReason,
+    Census, Fencing, FencingPolicy, ListReport, ListState, LivenessEvent, MemberName, Standing,
+    StandingEvent, TrustChange, UnavailableReason, View, neighbours,
 };
 use session::{SessionKey, Side, Time, VersionToken};
 use tokio::sync::watch;
 use transport::NodeName;
 
-use super::Driver;
-use crate::cluster::peers::{ClusterState, PeerDirectory, member_name};
+use super::{Driver, MembershipEvent};
+use crate::cluster::peers::{PeerDirectory, member_name};
 use crate::config::{Config, WithoutMajority, shared};
 
 /// Why a node has withdrawn, and what to do. Fixed members have no seeds.
@@ -50,12 +52,13 @@ pub(crate) fn withdrawn_message(
     )
 }
 
-/// What decides on a withdrawal, and copies of its state that a request reads without a lock.
-pub(super) struct SharedFencing {
-    /// Lock it last.
-    machine: Mutex<Fencing>,
-    /// Locked after [`ClusterState`], and before the shards.
-    told: Mutex<Told>,
+/// What decides whether this process serves, and copies of its state that a request reads without a
+/// lock.
+pub(super) struct SharedStanding {
+    /// Lock it last. Its events are taken under the lock of the cluster state.
+    machine: Mutex<Standing>,
+    /// True from the log line about a withdrawal until the line about its end.
+    is_withdrawal_logged: AtomicBool,
     /// For the file of the list.
     list: watch::Sender<Option<ListState>>,
     /// False while the machine has no side, and so takes no interest in requests.
@@ -68,15 +71,7 @@ pub(super) struct SharedFencing {
     is_withdrawn: AtomicBool,
 }
 
-/// What the shards and the log were last told.
-#[derive(Default)]
-struct Told {
-    peer_need: Option<PeerNeed>,
-    /// True from the log line about a withdrawal until the line about its end.
-    is_logged: bool,
-}
-
-impl SharedFencing {
+impl SharedStanding {
     pub(super) fn new(config: &Config, peers: &PeerDirectory, logged: Option<ListState>) -> Self {
         let cluster = config.cluster();
         let policy = match cluster.without_majority {
@@ -84,10 +79,10 @@ impl SharedFencing {
             _ if cluster.withdraw_when_split => FencingPolicy::Withdraw,
             _ => FencingPolicy::Serve,
         };
-        let machine = Fencing::new(peers.own_name(), policy, &peers.cluster().view, logged);
+        let fencing = Fencing::new(peers.own_name(), policy, &peers.cluster().view, logged);
         Self {
-            machine: Mutex::new(machine),
-            told: Mutex::default(),
+            machine: Mutex::new(Standing::new(peers.hello().incarnation, fencing)),
+            is_withdrawal_logged: AtomicBool::new(false),
             list: watch::Sender::default(),
             has_side: AtomicBool::new(false),
             plain_tokens_until: AtomicU64::new(u64::MAX),
@@ -103,21 +98,26 @@ impl SharedFencing {
 
 impl Driver {
     /// Take no other lock while you hold this one.
-    pub(crate) fn fencing(&self) -> MutexGuard<'_, Fencing> {
-        self.fencing.machine.lock()
+    pub(crate) fn standing(&self) -> MutexGuard<'_, Standing> {
+        self.standing.machine.lock()
+    }
+
+    /// A part of the [`standing`](Self::standing), under the same lock.
+    pub(crate) fn fencing(&self) -> MappedMutexGuard<'_, Fencing> {
+        MutexGuard::map(self.standing(), |standing| &mut standing.fencing)
     }
 
     /// The list of the members that count, whenever it changes.
     pub(crate) fn member_lists(&self) -> watch::Receiver<Option<ListState>> {
-        self.fencing.list.subscribe()
+        self.standing.list.subscribe()
     }
 
     /// Why this node has withdrawn, if it has.
     pub(crate) fn withdrawal_reason(&self) -> Option<UnavailableReason> {
-        if !self.fencing.is_withdrawn.load(Ordering::Relaxed) {
+        if !self.standing.is_withdrawn.load(Ordering::Relaxed) {
             return None;
         }
-        *self.fencing.reason.lock()
+        *self.standing.reason.lock()
     }
 
     /// From now on, this node has clients whose requests do not say what they have seen.
@@ -127,7 +127,7 @@ impl Driver {
 
     /// What the version token of a session must say about this node.
     pub(crate) fn side_for_tokens(&self, cluster_time: Time) -> Option<Side> {
-        if cluster_time.0 <= self.fencing.plain_tokens_until.load(Ordering::Relaxed) {
+        if cluster_time.0 <= self.standing.plain_tokens_until.load(Ordering::Relaxed) {
             return None;
         }
         self.fencing().side_for_tokens(self.clock.now())
@@ -142,11 +142,8 @@ impl Driver {
     /// An operator says that all members out of reach are gone.
     pub(crate) fn note_others_gone(&self) {
         self.with_cluster(|cluster, now| {
-            let own = self.peers.own_incarnation(&cluster.view);
-            let reached = cluster.reached_members(own);
-            let contacts = Contacts { view: &cluster.view, own, reached: &reached };
-            self.fencing().handle_others_gone(contacts, now);
-            self.review_fencing(cluster, now);
+            self.standing().handle_others_gone(now);
+            self.review_standing(&cluster.view, now);
         });
     }
 
@@ -157,7 +154,7 @@ impl Driver {
 
     /// True if the session of this token, which no reachable node has, may live on another side.
     pub(super) fn may_live_on_other_side(&self, token: &VersionToken) -> bool {
-        if !self.fencing.has_side() {
+        if !self.standing.has_side() {
             return false;
         }
         let now = self.clock.now();
@@ -167,7 +164,7 @@ impl Driver {
     /// A client has sent a valid version token for the session `key`, which `signer` has signed.
     pub(crate) fn note_visitor(&self, key: SessionKey, token: &VersionToken, signer: Option<Side>) {
         // A node that has just resumed or joined does not know yet whom it reaches.
-        if self.fencing.has_side() && self.pause_reason().is_none() && *self.synced.borrow() {
+        if self.standing.has_side() && self.pause_reason().is_none() && *self.synced.borrow() {
             self.fencing().proofs.handle_visitor(key, &token.version, signer, self.clock.now());
         }
     }
@@ -186,53 +183,45 @@ impl Driver {
     pub(super) fn change_fencing(&self, change: impl FnOnce(&mut Fencing)) {
         self.with_cluster(|cluster, now| {
             change(&mut self.fencing());
-            self.review_fencing(cluster, now);
+            self.review_standing(&cluster.view, now);
         });
     }
 
+    /// Call it before the shards get the view, so that they doubt in time.
+    pub(super) fn tell_view(&self, view: &View, now: Time) {
+        let near = neighbours(view, &self.peers.own_name(), NEIGHBOURS_PER_SIDE);
+        let mut standing = self.standing();
+        standing.handle_view(view, self.peers.own_incarnation(view), now);
+        standing.liveness.handle_neighbours(near, now);
+        drop(standing);
+        self.carry_out_standing(view);
+    }
+
     /// Withdraws this node, or lets it return. Tells the shards whom they need, and the peers the list.
-    pub(super) fn review_fencing(&self, cluster: &mut ClusterState, now: Time) {
-        let own = self.peers.own_incarnation(&cluster.view);
-        let reached = cluster.reached_members(own);
+    /// The caller has locked the cluster state.
+    pub(super) fn review_standing(&self, view: &View, now: Time) {
+        let is_member = self.peers.own_incarnation(view).is_some();
         let has_dissent = self.is_disputed(shared::WITHDRAW_WHEN_SPLIT);
-        let mut told = self.fencing.told.lock();
-        let mut machine = self.fencing();
-        if has_dissent && own.is_some() {
-            machine.proofs.handle_dissent(now);
+        let mut standing = self.standing();
+        if has_dissent && is_member {
+            standing.fencing.proofs.handle_dissent(now);
         }
-        machine.review(Contacts { view: &cluster.view, own, reached: &reached }, now);
-        machine.send_reports(|peer, report| self.send_list_report(peer, report));
-        self.publish_fencing(&machine, now);
-        if own.is_none() {
-            return;
-        }
-        if machine.counts_members() && reached.len() < cluster.view.members.len() {
-            // In a large cluster, distant members send no heartbeats, so probe them.
-            let all = cluster.view.members.iter().filter_map(|it| it.incarnation).collect();
-            cluster.liveness.ask(&all, now);
-        }
-        let reason = machine.reason();
-        let is_starting = machine.is_starting(now);
-        let new_need =
-            machine.peer_need().filter(|it| told.peer_need.as_ref() != Some(it)).cloned();
-        drop(machine);
-
-        if let Some(need) = new_need {
-            self.call_all(|node, now| node.handle_peer_need(need.clone(), now));
-            told.peer_need = Some(need);
-        }
+        standing.review(now);
+        standing.fencing.send_reports(|peer, report| self.send_list_report(peer, report));
+        self.publish_fencing(&standing.fencing, now);
+        let reason = standing.fencing.reason();
+        let is_starting = standing.fencing.is_starting(now);
+        drop(standing);
+        // The shards come first, so that no write passes while one of them serves old copies.
+        self.carry_out_standing(view);
         let is_withdrawn = reason.is_some();
-        if self.withdrawal_reason().is_some() != is_withdrawn {
-            // The shards come first, so that no write passes while one of them serves old copies.
-            self.call_all(|node, now| node.handle_minority(is_withdrawn, now));
-        }
-        *self.fencing.reason.lock() = reason;
-        self.fencing.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
+        *self.standing.reason.lock() = reason;
+        self.standing.is_withdrawn.store(is_withdrawn, Ordering::Relaxed);
 
-        if is_starting || told.is_logged == is_withdrawn {
+        let is_logged = &self.standing.is_withdrawal_logged;
+        if is_starting || is_logged.swap(is_withdrawn, Ordering::Relaxed) == is_withdrawn {
             return;
         }
-        told.is_logged = is_withdrawn;
         match reason {
             Some(reason) => {
                 tracing::error!("{}", withdrawn_message(reason, &[], self.peers.is_fixed()));
@@ -241,19 +230,74 @@ impl Driver {
         }
     }
 
+    /// The caller has locked the cluster state, so all shards see the events in their order.
+    pub(super) fn carry_out_standing(&self, view: &View) {
+        for event in std::iter::from_fn(|| self.standing().poll_event()) {
+            match event {
+                StandingEvent::Trust(change) => self.tell_trust(&change),
+                StandingEvent::Liveness(event) => self.handle_liveness_event(event, view),
+            }
+        }
+    }
+
+    fn tell_trust(&self, change: &TrustChange) {
+        if let TrustChange::Contact(_) = change {
+            // `call_all` would end the idle period (rule D18).
+            for shard in &self.shards {
+                shard.lock().node.handle_trust(change, self.clock.now());
+            }
+            return;
+        }
+        if let TrustChange::Resumed(_) = change {
+            let pause = Duration::from_millis(PAUSE_MS);
+            tracing::warn!("this process was paused for more than {pause:?}");
+        }
+        self.call_all(|node, now| node.handle_trust(change, now));
+    }
+
+    fn handle_liveness_event(&self, event: LivenessEvent, view: &View) {
+        match event {
+            LivenessEvent::Send(name, beat) => {
+                if let Ok(peer) = name.0.parse() {
+                    self.send(&peer, transport::Lane::Control, &Frame::Heartbeat(beat));
+                }
+            }
+            LivenessEvent::Reachable(name, incarnation) => {
+                tracing::info!(address = self.address_of(&name), "{name} is reachable");
+                self.call_all(|node, now| node.handle_reachable(incarnation, true, now));
+            }
+            LivenessEvent::Suspected(name, incarnation) => {
+                if view.members.iter().any(|it| it.name == name && !it.leaving) {
+                    tracing::warn!(address = self.address_of(&name), "{name} does not answer");
+                }
+                self.call_all(|node, now| node.handle_reachable(incarnation, false, now));
+                self.notify_membership(MembershipEvent::Changed);
+            }
+            LivenessEvent::Clock(state) => {
+                self.clock.note(state, view.members.len());
+                self.call_all(|node, _| node.handle_clock(state));
+            }
+        }
+    }
+
+    /// For a log line about this member.
+    fn address_of(&self, name: &MemberName) -> Option<String> {
+        self.endpoint.address_of(&name.0.parse().ok()?)
+    }
+
     /// Copies what requests and the file of the list need.
     fn publish_fencing(&self, machine: &Fencing, now: Time) {
         let state = &machine.report().state;
-        if *self.fencing.list.borrow() != *state {
+        if *self.standing.list.borrow() != *state {
             tracing::trace!("the members that count: {state:?}");
-            self.fencing.list.send_replace(state.clone());
+            self.standing.list.send_replace(state.clone());
         }
-        self.fencing.has_side.store(machine.proofs.side(now).is_some(), Ordering::Relaxed);
+        self.standing.has_side.store(machine.proofs.side(now).is_some(), Ordering::Relaxed);
         let plain_until = match machine.side_for_tokens(now) {
             Some(_) => Time::default(),
-            None => self.clock.cluster_time().plus(TICK_GAP_MS_MAX),
+            None => self.clock.cluster_time().plus(PAUSE_MS),
         };
-        self.fencing.plain_tokens_until.store(plain_until.0, Ordering::Relaxed);
+        self.standing.plain_tokens_until.store(plain_until.0, Ordering::Relaxed);
     }
 
     /// Returns false if the report must be sent again.

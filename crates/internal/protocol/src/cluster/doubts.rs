@@ -1,16 +1,6 @@
-//! Decides whether this node may trust its own copies, and confirm a write that it alone has.
-//!
-//! Writers stop waiting for a silent owner (rule C1). So a node that hears too few peers must assume
-//! that it misses writes. It cannot tell whether it has paused or is cut off, and need not.
-//!
-//! ```text
-//!            hears too few peers          hears enough again
-//!  trusts ───────────────────────► silence ─────────────────► catches up
-//!    ▲                               │  │                        │   ▲
-//!    │   2 s, if it needs no peers   │  └──► withdrawn ──────────│───┘
-//!    └───────────────────────────────┴───────────────────────────┘
-//!                                   has compared with each awaited member, or given it up
-//! ```
+//! What a shard may answer and confirm by itself. The [`Standing`](crate::Standing) of the process
+//! says when it hears too few peers. The shard then doubts its copies until it has compared with each
+//! member that may have newer ones.
 //!
 //! The node stays an owner meanwhile. Its reads ask the other owners; `read/sources.rs` says how
 //! long they wait.
@@ -20,9 +10,7 @@ use std::collections::BTreeMap;
 use session::{Incarnation, Time};
 
 use super::Cluster;
-use crate::limits::{
-    HEARTBEAT_MS, MERGE_WAIT_MS, NEIGHBOURS_PER_SIDE, PAUSE_MS, SUSPECT_MS, TICK_MS,
-};
+use crate::limits::{HEARTBEAT_MS, MERGE_WAIT_MS, SUSPECT_MS, TICK_MS};
 use crate::liveness::HEARTBEAT_LATE_MS;
 use crate::member_list::PeerNeed;
 use crate::membership::MemberName;
@@ -44,19 +32,45 @@ pub enum ReasonToAsk {
     Withdrawn,
 }
 
-/// What a shard knows of the writes that it may have missed. This outlives a membership.
+/// What the [`Standing`](crate::Standing) of a process tells its shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TrustChange {
+    /// Enough peers have been heard at this time or later, so the shards serve until shortly after it.
+    /// `None` without peers, and until their first heartbeats. This causes no output, and needs no
+    /// tick.
+    Contact(Option<Time>),
+    /// The process runs again after a pause of this many milliseconds.
+    Resumed(u64),
+    /// The process hears too few peers.
+    SilenceBegan {
+        /// The processes that answered until now.
+        peers: Vec<Incarnation>,
+        /// They count as silent since this time.
+        heard: Time,
+    },
+    /// The process hears enough peers again.
+    SilenceEnded {
+        /// The processes that answer.
+        peers: Vec<Incarnation>,
+        /// The process whose heartbeat has ended the silence.
+        heartbeat_of: Option<Incarnation>,
+    },
+    /// The process has clients without tokens, and withdraws unless it reaches these other members
+    /// (rule G14).
+    Need(PeerNeed),
+    /// The process begins or ceases to refuse writes. Meanwhile it calls nothing lost, because the
+    /// other side may have it (rule V16).
+    Withdrawn(bool),
+}
+
+/// The last [`TrustChange`]s, and what a shard knows of the writes that it may have missed. This
+/// outlives a membership.
 #[derive(Clone, Default, Hash)]
-pub(crate) struct Trust {
-    /// The other members that this node must reach, or it withdraws (rule G14). `None` unless it has
-    /// clients without tokens.
+pub(crate) struct Doubts {
+    /// `None` unless this node has clients without tokens.
     peer_need: Option<PeerNeed>,
-    /// True while this node refuses writes. The others may go on without it (rule V16).
     is_minority: bool,
-    last_tick: Option<Time>,
-    /// Enough peers have been heard at this time or later. `None` without peers, and until their
-    /// first heartbeats.
     contact: Option<Time>,
-    /// True once a silence is noticed, until it ends.
     is_silence: bool,
     /// The members that may have writes which this process has missed. A merge gives the members new
     /// incarnations, so these are names.
@@ -83,15 +97,7 @@ impl AwaitedMember {
     }
 }
 
-impl Trust {
-    /// The state for the next membership, which begins `now`.
-    pub(crate) fn rejoin(mut self, now: Time) -> Self {
-        if self.is_silence {
-            self.restart_waits(now);
-        }
-        Self { last_tick: Some(now), contact: None, is_silence: false, ..self }
-    }
-
+impl Doubts {
     fn restart_waits(&mut self, now: Time) {
         for member in self.awaited.values_mut() {
             *member = AwaitedMember::new(now, member.has_new_link);
@@ -123,18 +129,18 @@ impl Cluster {
     /// Why a request must not be answered from the copies of this node, whatever its key.
     // Rule serve-with-quorum (G14).
     pub(crate) fn doubt(&self, has_token: bool, now: Time) -> Option<ReasonToAsk> {
-        let trust = &self.trust;
+        let doubts = &self.doubts;
         let is_guarded = !has_token && self.has_clients_without_tokens();
-        if trust.is_minority {
+        if doubts.is_minority {
             return is_guarded.then_some(ReasonToAsk::Withdrawn);
         }
         // The request may run before the first tick after a pause.
-        let is_unnoticed = trust.has_unnoticed_silence(now);
-        if is_guarded && (trust.lacks_peers() || is_unnoticed && trust.needs_peers()) {
+        let is_unnoticed = doubts.has_unnoticed_silence(now);
+        if is_guarded && (doubts.lacks_peers() || is_unnoticed && doubts.needs_peers()) {
             return Some(ReasonToAsk::MayWithdraw);
         }
         let awaits_members =
-            !trust.awaited.is_empty() || is_unnoticed && !self.connected.is_empty();
+            !doubts.awaited.is_empty() || is_unnoticed && !self.connected.is_empty();
         awaits_members.then_some(ReasonToAsk::MissedWrites)
     }
 
@@ -150,13 +156,13 @@ impl Cluster {
         has_answered_read: impl Fn(Incarnation) -> bool,
         now: Time,
     ) -> bool {
-        for (name, member) in &self.trust.awaited {
+        for (name, member) in &self.doubts.awaited {
             let mut answered = self.peers().filter(|peer| has_answered_read(*peer));
             if !member.has_answered && !answered.any(|peer| self.view.name_of(peer) == Some(name)) {
                 return true;
             }
         }
-        self.trust.has_unnoticed_silence(now)
+        self.doubts.has_unnoticed_silence(now)
     }
 
     /// True if a peer runs, even if it is suspected: after a cut, its heartbeats may return later than
@@ -178,45 +184,45 @@ impl Cluster {
     // Rule confirm-with-witness (C3).
     pub(crate) fn may_be_cut_off_since(&self, heard: Time) -> bool {
         let is_no_later = |contact: Time| contact.since(heard) <= HEARTBEAT_GAP_MS_MAX;
-        self.trust.needs_peers() && self.trust.contact.is_some_and(is_no_later)
+        self.doubts.needs_peers() && self.doubts.contact.is_some_and(is_no_later)
     }
 
     /// True if another owner must have a write, because the others may go on without this node.
     // Rule confirm-with-witness (C3).
     pub(crate) fn needs_witness(&self) -> bool {
-        let trust = &self.trust;
-        trust.is_minority
-            || trust.lacks_peers()
-            || trust.needs_peers() && trust.awaits_first_answer()
+        let doubts = &self.doubts;
+        doubts.is_minority
+            || doubts.lacks_peers()
+            || doubts.needs_peers() && doubts.awaits_first_answer()
     }
 
     /// The peers that must have it too. Fewer may all be on a side without a quorum.
     pub(crate) fn witness_need(&self) -> Option<&PeerNeed> {
-        self.peer_need().filter(|_| self.trust.is_minority || self.trust.lacks_peers())
+        self.peer_need().filter(|_| self.doubts.is_minority || self.doubts.lacks_peers())
     }
 
     pub(crate) const fn peer_need(&self) -> Option<&PeerNeed> {
-        self.trust.peer_need.as_ref()
+        self.doubts.peer_need.as_ref()
     }
 
     pub(crate) fn needs_peers(&self) -> bool {
-        self.trust.needs_peers()
+        self.doubts.needs_peers()
     }
 
     pub(crate) fn lacks_peers(&self) -> bool {
-        self.trust.lacks_peers()
+        self.doubts.lacks_peers()
     }
 
     pub(crate) const fn has_clients_without_tokens(&self) -> bool {
-        self.trust.peer_need.is_some()
+        self.doubts.peer_need.is_some()
     }
 
     pub(crate) const fn is_minority(&self) -> bool {
-        self.trust.is_minority
+        self.doubts.is_minority
     }
 
     pub(crate) const fn is_in_silence(&self) -> bool {
-        self.trust.is_silence
+        self.doubts.is_silence
     }
 
     /// True if this node has yet to compare with the peer.
@@ -236,31 +242,48 @@ impl Cluster {
 
     // --- inputs ---
 
-    /// Returns the milliseconds since the last tick, if this process has paused in between. A pause
-    /// does not count as the silence of a member.
-    pub(crate) fn note_tick(&mut self, now: Time) -> Option<u64> {
-        self.update_contact();
-        let gap_ms = self.trust.last_tick.replace(now).map(|last| now.since(last));
-        let pause_ms = gap_ms.filter(|ms| *ms > PAUSE_MS);
-        if let Some(ms) = pause_ms {
-            for member in self.trust.awaited.values_mut() {
-                member.heard = member.heard.plus(ms).min(now);
+    /// Returns true if a silence or a refusal has ended, so that this node must catch up.
+    pub(crate) fn handle_trust(&mut self, change: &TrustChange, now: Time) -> bool {
+        match change {
+            TrustChange::Contact(contact) => {
+                self.doubts.contact = *contact;
+                // The peers are gone, or the process joins anew.
+                if contact.is_none() && std::mem::take(&mut self.doubts.is_silence) {
+                    self.doubts.restart_waits(now);
+                }
             }
+            TrustChange::Resumed(pause_ms) => {
+                for member in self.doubts.awaited.values_mut() {
+                    member.heard = member.heard.plus(*pause_ms).min(now);
+                }
+            }
+            TrustChange::SilenceBegan { peers, heard } => {
+                self.doubts.is_silence = true;
+                let awaited = AwaitedMember { heard: *heard, ..AwaitedMember::new(now, false) };
+                self.await_members(peers.iter().copied(), awaited);
+            }
+            TrustChange::SilenceEnded { peers, heartbeat_of } => {
+                self.doubts.is_silence = false;
+                self.doubts.restart_waits(now);
+                // A process that is heard for the first time has made no writes during the silence.
+                let is_new = |process| self.peers.get(process).is_some_and(|it| it.heard.is_none());
+                let newcomer = heartbeat_of.as_ref().filter(|process| is_new(process));
+                let peers = peers.iter().filter(|peer| Some(*peer) != newcomer);
+                self.await_members(peers.copied(), AwaitedMember::new(now, false));
+                return true;
+            }
+            TrustChange::Need(need) => self.doubts.peer_need = Some(need.clone()),
+            TrustChange::Withdrawn(is_minority) => return self.set_minority(*is_minority, now),
         }
-        self.notice_silence(pause_ms.map(|_| now), now);
-        pause_ms
+        false
     }
 
     /// A test has moved the clock forward, and no write has happened meanwhile.
     pub(crate) fn handle_skipped_time(&mut self, now: Time) {
         let heard = self.peers.values_mut().map(|peer| &mut peer.heard);
-        for time in heard.chain([&mut self.trust.contact, &mut self.trust.last_tick]).flatten() {
+        for time in heard.chain([&mut self.doubts.contact]).flatten() {
             *time = now;
         }
-    }
-
-    pub(crate) fn set_peer_need(&mut self, need: PeerNeed) {
-        self.trust.peer_need = Some(need);
     }
 
     pub(crate) fn give_up_owner(&mut self, owner: Incarnation) {
@@ -277,66 +300,16 @@ impl Cluster {
         }
     }
 
-    /// Returns true if a refusal has ended, so that this node must catch up.
-    pub(crate) fn set_minority(&mut self, is_minority: bool, now: Time) -> bool {
-        let has_ended = std::mem::replace(&mut self.trust.is_minority, is_minority) && !is_minority;
-        if has_ended {
-            self.trust.restart_waits(now);
-            self.await_members(AwaitedMember::new(now, true), |_| true);
-        }
-        has_ended
-    }
-
-    /// A heartbeat, a message or a new link shows that the peer runs. Returns true if that ends a
-    /// silence, so that this node must catch up.
-    pub(crate) fn note_sign_of_life(
-        &mut self,
-        from: Incarnation,
-        is_beat: bool,
-        now: Time,
-    ) -> bool {
-        if self.trust.has_unnoticed_silence(now) {
-            self.update_contact();
-            self.notice_silence(None, now);
-        }
+    /// A heartbeat, a message or a new link shows that the peer runs.
+    pub(crate) fn note_sign_of_life(&mut self, from: Incarnation, is_beat: bool, now: Time) {
         if let Some(member) = self.awaited_member_mut(from) {
             member.heard = now;
         }
-        let Some(peer) = self.peers.get_mut(&from) else { return false };
+        let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.is_given_up = false;
         peer.has_ended = false;
-        let is_first = peer.heard.is_none();
-        if is_first && !is_beat {
-            return false;
-        }
-        peer.heard = Some(now);
-        // The next tick is soon enough for the messages of a healthy cluster.
-        (is_beat || self.trust.is_silence) && self.review_contact(is_first.then_some(from), now)
-    }
-
-    /// Call it when the links, the peers or the need for them have changed. Returns true if a
-    /// silence has ended. The `newcomer` has made no writes during the silence.
-    pub(crate) fn review_contact(&mut self, newcomer: Option<Incarnation>, now: Time) -> bool {
-        self.update_contact();
-        let is_fresh = self.trust.contact.is_some_and(|at| now.since(at) <= HEARTBEAT_LATE_MS);
-        let has_ended = self.trust.is_silence && is_fresh;
-        if has_ended {
-            self.trust.is_silence = false;
-            self.trust.restart_waits(now);
-            self.await_members(AwaitedMember::new(now, false), |peer| Some(peer) != newcomer);
-        }
-        self.notice_silence(None, now);
-        has_ended
-    }
-
-    fn update_contact(&mut self) {
-        if self.peers.is_empty() {
-            self.trust.contact = None;
-            self.trust.is_silence = false;
-        } else {
-            // Too few peers are reachable, so the silence has no beginning.
-            let never = self.trust.contact.and(Some(Time(0)));
-            self.trust.contact = self.last_contact().or(never);
+        if is_beat || peer.heard.is_some() {
+            peer.heard = Some(now);
         }
     }
 
@@ -357,7 +330,7 @@ impl Cluster {
     /// A comparison with the peer is complete or has failed, or its process has ended.
     pub(crate) fn stop_awaiting(&mut self, peer: Incarnation) {
         if let Some(name) = self.view.name_of(peer) {
-            self.trust.awaited.remove(name);
+            self.doubts.awaited.remove(name);
         }
     }
 
@@ -368,7 +341,7 @@ impl Cluster {
         expects_merge: bool,
         now: Time,
     ) -> Vec<MemberName> {
-        if self.trust.is_minority || self.trust.lacks_peers() {
+        if self.doubts.is_minority || self.doubts.lacks_peers() {
             return Vec::new();
         }
         let is_silent = |_: &MemberName, member: &mut AwaitedMember| {
@@ -376,54 +349,46 @@ impl Cluster {
                 if expects_merge && member.has_new_link { MERGE_WAIT_MS } else { SUSPECT_MS };
             now.since(member.heard) >= wait_ms
         };
-        self.trust.awaited.extract_if(.., is_silent).map(|(name, _)| name).collect()
+        self.doubts.awaited.extract_if(.., is_silent).map(|(name, _)| name).collect()
     }
 
     // --- helpers ---
 
-    /// Awaits the members that this node reached before its silence. They count as silent since
-    /// this process has `resumed`, or else since the last contact.
-    fn notice_silence(&mut self, resumed: Option<Time>, now: Time) {
-        if self.trust.has_unnoticed_silence(now) {
-            self.trust.is_silence = true;
-            let heard = resumed.unwrap_or_else(|| now.minus(HEARTBEAT_LATE_MS));
-            self.await_members(AwaitedMember { heard, ..AwaitedMember::new(now, false) }, |_| true);
+    /// Returns true if a refusal has ended.
+    fn set_minority(&mut self, is_minority: bool, now: Time) -> bool {
+        let has_ended =
+            std::mem::replace(&mut self.doubts.is_minority, is_minority) && !is_minority;
+        if has_ended {
+            self.doubts.restart_waits(now);
+            self.await_members(self.connected.clone(), AwaitedMember::new(now, true));
         }
+        has_ended
     }
 
-    fn await_members(&mut self, awaited: AwaitedMember, is_awaited: impl Fn(Incarnation) -> bool) {
-        for peer in self.connected.iter().filter(|peer| is_awaited(**peer)) {
-            if let Some(name) = self.view.name_of(*peer) {
-                let member = self.trust.awaited.entry(name.clone()).or_insert(awaited);
-                member.has_answered = false;
-                member.has_new_link |= awaited.has_new_link;
-            }
-        }
-    }
-
-    /// The latest time since which one reachable peer has been heard, or those that this node needs.
-    /// In a large cluster only the neighbours send heartbeats, so they stand for all peers.
-    fn last_contact(&self) -> Option<Time> {
-        let heard = |peer| self.peers.get(&peer).filter(|it| it.silent_since.is_none())?.heard;
-        let peers = self.peers.len();
-        match self.trust.peer_need.as_ref().filter(|need| !need.is_empty()) {
-            Some(need) => need.met_since(heard, peers.min(2 * NEIGHBOURS_PER_SIDE), peers),
-            None => self.peers().filter_map(heard).max(),
+    fn await_members(
+        &mut self,
+        peers: impl IntoIterator<Item = Incarnation>,
+        awaited: AwaitedMember,
+    ) {
+        for name in peers.into_iter().filter_map(|peer| self.view.name_of(peer)) {
+            let member = self.doubts.awaited.entry(name.clone()).or_insert(awaited);
+            member.has_answered = false;
+            member.has_new_link |= awaited.has_new_link;
         }
     }
 
     fn awaited_member(&self, peer: Incarnation) -> Option<&AwaitedMember> {
         // Saves the search for the name on a healthy node.
-        if self.trust.awaited.is_empty() {
+        if self.doubts.awaited.is_empty() {
             return None;
         }
-        self.trust.awaited.get(self.view.name_of(peer)?)
+        self.doubts.awaited.get(self.view.name_of(peer)?)
     }
 
     fn awaited_member_mut(&mut self, peer: Incarnation) -> Option<&mut AwaitedMember> {
-        if self.trust.awaited.is_empty() {
+        if self.doubts.awaited.is_empty() {
             return None;
         }
-        self.trust.awaited.get_mut(self.view.name_of(peer)?)
+        self.doubts.awaited.get_mut(self.view.name_of(peer)?)
     }
 }
