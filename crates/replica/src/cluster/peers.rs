@@ -42,6 +42,7 @@ struct Peer {
     /// It was sent a message that requires an answer.
     asked: AtomicBool,
     received: AtomicBool,
+    received_envelope: AtomicBool,
 }
 
 /// The traffic with a member since the last tick.
@@ -51,6 +52,8 @@ pub(crate) struct Traffic {
     /// It was sent a message that requires an answer.
     pub(crate) asked: bool,
     pub(crate) received: bool,
+    /// It has sent a message for a shard, so it still takes this process for a member.
+    pub(crate) received_envelope: bool,
 }
 
 impl PeerDirectory {
@@ -106,14 +109,23 @@ impl PeerDirectory {
         Some(peer.incarnation)
     }
 
+    /// The same for a message to a shard.
+    pub(crate) fn sender_of_envelope(&self, peer: &NodeName) -> Option<Incarnation> {
+        let names = self.names.read();
+        let peer = names.by_name.get(peer)?;
+        mark(&peer.received_envelope);
+        Some(peer.incarnation)
+    }
+
     /// The members with traffic since the last call.
     pub(crate) fn take_traffic(&self) -> Vec<Traffic> {
         let names = self.names.read();
         let taken = names.by_incarnation.values().filter_map(|peer| {
             let asked = take(&peer.asked);
-            let received = take(&peer.received);
+            let received_envelope = take(&peer.received_envelope);
+            let received = take(&peer.received) || received_envelope;
             let peer = member_name(&peer.name);
-            (asked || received).then_some(Traffic { peer, asked, received })
+            (asked || received).then_some(Traffic { peer, asked, received, received_envelope })
         });
         taken.collect()
     }
@@ -164,6 +176,7 @@ impl PeerDirectory {
                 incarnation,
                 asked: AtomicBool::new(false),
                 received: AtomicBool::new(false),
+                received_envelope: AtomicBool::new(false),
             });
             names.by_incarnation.insert(incarnation, peer.clone());
             names.by_name.insert(name.clone(), peer);
@@ -258,8 +271,12 @@ mod tests {
         directory.route(Incarnation(4), &Message::Need { request: 1, wants: Vec::new() });
         directory.route(Incarnation(6), &Message::Pull);
         assert_eq!([(); 2].map(|()| directory.sender(&peers[1])), [Some(Incarnation(5)); 2]);
-        let traffic =
-            |peer: &NodeName, asked| Traffic { peer: member_name(peer), asked, received: !asked };
+        let traffic = |peer: &NodeName, asked| Traffic {
+            peer: member_name(peer),
+            asked,
+            received: !asked,
+            received_envelope: false,
+        };
         assert_eq!(directory.take_traffic(), [traffic(&peers[0], true), traffic(&peers[1], false)]);
         assert_eq!(directory.take_traffic(), []);
     }

@@ -43,14 +43,14 @@ pub enum TrustChange {
     Resumed(u64),
     /// The process hears too few peers.
     SilenceBegan {
-        /// The processes that answered until now.
+        /// The peers that answered until now.
         peers: Vec<Incarnation>,
         /// They count as silent since this time.
         heard: Time,
     },
     /// The process hears enough peers again.
     SilenceEnded {
-        /// The processes that answer.
+        /// The peers that answer.
         peers: Vec<Incarnation>,
         /// The process whose heartbeat has ended the silence.
         heartbeat_of: Option<Incarnation>,
@@ -72,6 +72,9 @@ pub(crate) struct Doubts {
     is_minority: bool,
     contact: Option<Time>,
     is_silence: bool,
+    /// True if the last input came so long after `contact` that the process is about to report a
+    /// silence. It may have paused in the middle of a tick.
+    is_silence_due: bool,
     /// The members that may have writes which this process has missed. A merge gives the members new
     /// incarnations, so these are names.
     awaited: BTreeMap<MemberName, AwaitedMember>,
@@ -98,6 +101,14 @@ impl AwaitedMember {
 }
 
 impl Doubts {
+    /// The state for the next membership, which begins `now`.
+    pub(crate) fn rejoin(mut self, now: Time) -> Self {
+        if self.is_silence {
+            self.restart_waits(now);
+        }
+        Self { contact: None, is_silence: false, is_silence_due: false, ..self }
+    }
+
     fn restart_waits(&mut self, now: Time) {
         for member in self.awaited.values_mut() {
             *member = AwaitedMember::new(now, member.has_new_link);
@@ -110,7 +121,7 @@ impl Doubts {
 
     /// True if this node hears too few peers to go on serving.
     fn lacks_peers(&self) -> bool {
-        self.needs_peers() && (self.is_silence || self.contact.is_none())
+        self.needs_peers() && (self.is_silence || self.is_silence_due || self.contact.is_none())
     }
 
     fn has_unnoticed_silence(&self, now: Time) -> bool {
@@ -242,15 +253,18 @@ impl Cluster {
 
     // --- inputs ---
 
+    /// Call it before an input may confirm a write. Returns true if a silence is due.
+    pub(crate) fn note_time(&mut self, now: Time) -> bool {
+        self.doubts.is_silence_due = self.doubts.has_unnoticed_silence(now);
+        self.doubts.is_silence_due
+    }
+
     /// Returns true if a silence or a refusal has ended, so that this node must catch up.
     pub(crate) fn handle_trust(&mut self, change: &TrustChange, now: Time) -> bool {
         match change {
             TrustChange::Contact(contact) => {
                 self.doubts.contact = *contact;
-                // The peers are gone, or the process joins anew.
-                if contact.is_none() && std::mem::take(&mut self.doubts.is_silence) {
-                    self.doubts.restart_waits(now);
-                }
+                self.doubts.is_silence &= contact.is_some();
             }
             TrustChange::Resumed(pause_ms) => {
                 for member in self.doubts.awaited.values_mut() {

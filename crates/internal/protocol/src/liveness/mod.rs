@@ -279,7 +279,7 @@ impl Liveness {
 
     /// Another message arrived from the member. It does not count for a neighbour, which must send
     /// heartbeats.
-    pub(crate) fn handle_received(&mut self, name: &MemberName, now: Time) {
+    pub fn handle_received(&mut self, name: &MemberName, now: Time) {
         if self.peers.get(name).is_some_and(|peer| !peer.is_neighbour) {
             self.note_alive(name, now);
         }

@@ -54,6 +54,7 @@ impl Node {
         if !view.is_fixed() && !view.contains(self.cluster.local) {
             return self.handle_removal(now);
         }
+        self.cluster.note_time(now);
         let ViewChange { earlier, before, gone } = self.cluster.adopt(view, now);
         self.counters.views += 1;
         self.reporter.handle_members_changed();
@@ -150,7 +151,7 @@ impl Node {
         self.unproven_ends = UnprovenEnds::default();
         self.counters = Counters::default();
         let mut cluster = Cluster::new(options, view, !self.store.is_vacant(), now);
-        cluster.doubts = std::mem::take(&mut self.cluster.doubts);
+        cluster.doubts = std::mem::take(&mut self.cluster.doubts).rejoin(now);
         std::mem::replace(&mut self.cluster, cluster).view
     }
 

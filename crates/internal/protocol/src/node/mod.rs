@@ -214,6 +214,7 @@ impl Node {
         if !self.is_member() || !self.accepts_envelope(from, &envelope, now) {
             return;
         }
+        self.cluster.note_time(now);
         self.cluster.note_sign_of_life(from, false, now);
         // Rule repeat-only-dropped (B7): until now, the peer may have lacked the view.
         if is_first && let Some(outbox) = self.outbox.peer_mut(from) {
@@ -278,6 +279,10 @@ impl Node {
         if !self.is_member() {
             return self.expire_requests(now);
         }
+        // Rule catch-up-after-silence (N7): no wait may end before a pause has been taken off it.
+        if self.cluster.note_time(now) {
+            return;
+        }
         self.tick_catching_up(now);
         self.tick_handoff(now);
         self.tick_outbox(now);
@@ -322,6 +327,7 @@ impl Node {
         if self.store.log_journal().is_some() {
             self.unsynced.note_commit(ticket, &commit);
         }
+        self.cluster.note_time(now);
         self.start_commit(ticket, commit, deadline, now);
     }
 

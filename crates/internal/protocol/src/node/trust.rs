@@ -132,6 +132,7 @@ impl Node {
         if self.cluster.handle_trust(change, now) {
             self.begin_catching_up(now);
         }
+        self.cluster.note_time(now);
         if let TrustChange::Resumed(pause_ms) = *change {
             if self.cluster.may_have_missed_writes(now) {
                 self.pending_reads.postpone(pause_ms, now);

@@ -128,12 +128,11 @@ impl Standing {
         self.review_contact(self.liveness.process_of(name), now);
     }
 
-    /// Another message of the member has arrived since the last tick. The next tick counts it.
+    /// A message of the member for a shard has arrived since the last tick. The next tick counts it.
     pub fn handle_received(&mut self, name: &MemberName, now: Time) {
-        let arrived_after = self.pauses.last_tick();
         self.notice_time(now);
         self.liveness.handle_received(name, now);
-        self.liveness.note_sign_of_life(name, arrived_after);
+        self.liveness.note_sign_of_life(name, self.pauses.last_tick);
     }
 
     /// Call it every [`TICK_MS`](crate::limits::TICK_MS) milliseconds, or at the end of an

@@ -113,6 +113,16 @@ fn a_heartbeat_before_the_first_tick_does_not_hide_a_pause() {
     assert!(process.is_recovering_after(0));
 }
 
+#[test]
+fn a_message_from_before_a_pause_ends_no_silence() {
+    let mut process = Process::new();
+    process.now = process.now.plus(PAUSE_MS + 1);
+    process.standing.review(process.now);
+    process.standing.handle_received(&"b".into(), process.now);
+    process.tick_after(0);
+    assert!(!process.has_changed(|it| matches!(it, TrustChange::SilenceEnded { .. })));
+}
+
 /// The driver reports messages only with the next tick, which may be late.
 #[test]
 fn a_message_counts_from_the_tick_before_it() {

@@ -54,10 +54,9 @@ impl Trust {
         }
     }
 
-    /// The process has yet to hear the members of its new cluster.
-    pub(super) fn handle_join(&mut self) {
+    /// The process has yet to hear the members of its new cluster. Each shard knows that by its join.
+    pub(super) const fn handle_join(&mut self) {
         (self.contact, self.is_silence) = (None, false);
-        self.changes.push_back(TrustChange::Contact(None));
     }
 
     /// A pause does not count as the silence of a member.
@@ -66,7 +65,7 @@ impl Trust {
         if !self.is_silence && self.contact.is_some() && !self.has_contact(now) {
             self.is_silence = true;
             let heard = if pause_ms.is_some() { now } else { now.minus(HEARTBEAT_LATE_MS) };
-            let peers = liveness.answering().collect();
+            let peers = self.answering_peers(liveness);
             self.changes.push_back(TrustChange::SilenceBegan { peers, heard });
         }
     }
@@ -83,7 +82,7 @@ impl Trust {
         self.set_contact(self.last_contact(liveness).or(never));
         if self.is_silence && self.has_contact(now) {
             self.is_silence = false;
-            let peers = liveness.answering().collect();
+            let peers = self.answering_peers(liveness);
             self.changes.push_back(TrustChange::SilenceEnded { peers, heartbeat_of });
         }
         self.notice_time(liveness, None, now);
@@ -91,6 +90,10 @@ impl Trust {
 
     pub(super) fn poll_change(&mut self) -> Option<TrustChange> {
         self.changes.pop_front()
+    }
+
+    fn answering_peers(&self, liveness: &Liveness) -> Vec<Incarnation> {
+        liveness.answering().filter(|process| self.peers.contains(process)).collect()
     }
 
     fn has_contact(&self, now: Time) -> bool {

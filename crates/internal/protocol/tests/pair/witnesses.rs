@@ -67,6 +67,17 @@ fn an_owner_doubts_its_copy_before_a_write_is_confirmed_without_it() {
     }
 }
 
+/// Tests rule confirm-with-witness (C3): the process pauses between its own tick and that of a shard.
+#[test]
+fn a_shard_that_runs_before_its_process_has_noticed_a_pause_confirms_nothing() {
+    let mut net = guarded(3);
+    net.isolate(0);
+    let ticket = write(&mut net, 0);
+    let resumed = net.now.plus(10_000);
+    net.drive(0, |node| node.handle_tick(resumed));
+    assert!(is_waiting(&net, 0, ticket));
+}
+
 /// Tests rule ack-level (C1): the port gives the first attempt of a write less time than that.
 #[test]
 fn a_short_deadline_does_not_shorten_the_wait_of_a_forwarded_write() {

@@ -56,7 +56,7 @@ impl Driver {
             (Ok(Frame::Envelope(envelope)), transport::Lane::Live | transport::Lane::Bulk)
                 if envelope.shard < SHARDS =>
             {
-                let Some(incarnation) = self.peers.sender(peer) else {
+                let Some(incarnation) = self.peers.sender_of_envelope(peer) else {
                     // The peer is not a member, or this node does not know yet that it is one.
                     self.meters.frames_of_strangers.count();
                     return;

@@ -43,17 +43,20 @@ impl Driver {
     /// that clock alone must not make this node delete its sessions.
     // Rule start-at-cluster-time (H5).
     fn time_for(&self, log: &LogControl) -> Option<Time> {
-        let liveness = &self.standing().liveness;
+        let standing = self.standing();
+        let clock = standing.liveness.clock();
+        let offsets = Vec::from_iter(standing.liveness.offsets().map(|(_, ms)| ms));
+        drop(standing);
         let own_time = self.clock.now();
-        if let ClockState::Wrong { cluster_ahead_ms } = liveness.clock()
+        if let ClockState::Wrong { cluster_ahead_ms } = clock
             && log.expires_within(cluster_ahead_ms, own_time)
         {
-            let agreeing = liveness.offsets().filter(|(_, ms)| log.expires_within(*ms, own_time));
+            let agreeing = offsets.iter().filter(|ms| log.expires_within(**ms, own_time));
             if agreeing.count() < 2 {
                 return None;
             }
         }
-        (liveness.clock() != ClockState::Unknown).then(|| self.clock.cluster_time())
+        (clock != ClockState::Unknown).then(|| self.clock.cluster_time())
     }
 }
 

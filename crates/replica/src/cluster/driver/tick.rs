@@ -31,9 +31,11 @@ impl Driver {
         self.with_cluster(|cluster, now| {
             let mut standing = self.standing();
             // The peer may have answered before it was asked. The cost is one needless probe.
-            for Traffic { peer, asked, received } in &traffic {
-                if *received {
+            for Traffic { peer, asked, received, received_envelope } in &traffic {
+                if *received_envelope {
                     standing.handle_received(peer, now);
+                } else if *received {
+                    standing.liveness.handle_received(peer, now);
                 }
                 if *asked {
                     standing.liveness.handle_request_sent(peer, now);

@@ -188,10 +188,11 @@ impl MembershipTask {
         let peers = &self.driver.peers;
         let cluster = peers.cluster();
         let connections = cluster.connections.iter().map(|(name, connected)| {
+            let exchanges_heartbeats = self.driver.standing().liveness.is_neighbour(name);
             let connection = ObservedConnection {
                 start: connected.announced.0,
                 is_member: connected.incarnation.is_some(),
-                exchanges_heartbeats: self.driver.standing().liveness.is_neighbour(name),
+                exchanges_heartbeats,
                 memory: self.driver.memory_of(name),
             };
             (name.clone(), connection)

@@ -384,7 +384,7 @@ fn a_stopping_node_that_misses_nobody_names_no_side() {
 
 /// Tests rule sides-have-one-order (G12).
 #[test]
-fn bound_tick_gap_ms_max_and_just_resumed_ms() {
+fn bound_just_resumed_ms() {
     let mut last = TestNode::split(&[3], 3);
     let mut paused = TestNode::start(&[1, 2, 3], 3);
     paused.now = paused.now.plus(PAUSE_MS);
