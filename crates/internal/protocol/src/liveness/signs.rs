@@ -2,7 +2,7 @@
 
 use session::{Incarnation, Time};
 
-use super::Liveness;
+use super::{Heartbeat, Liveness, LivenessEvent};
 use crate::membership::MemberName;
 
 impl Liveness {
@@ -27,11 +27,15 @@ impl Liveness {
 
     /// This process has not run for `ms`. The messages that arrived meanwhile are not processed yet.
     pub(crate) fn handle_pause(&mut self, ms: u64, now: Time) {
-        for peer in self.peers.values_mut() {
+        for (name, peer) in &mut self.peers {
             peer.heard = peer.heard.plus(ms).min(now);
             peer.expected = peer.expected.map(|(since, _)| (since.plus(ms).min(now), now));
             // It must find out which peers still answer, including distant ones.
             peer.expect(now, now);
+            if peer.is_neighbour {
+                let probe = Heartbeat { sent: now, echo: None };
+                self.events.push_back(LivenessEvent::Send(name.clone(), probe));
+            }
         }
     }
 

@@ -74,6 +74,7 @@ fn a_wrong_clock_purges_no_session() {
     let mut net = Net::with_session(2);
     let late = net.now.plus(LIFE_MS + MINUTE_MS);
     let node = net.node_mut(1);
+    node.handle_skipped_time(late);
     let wrong = ClockState::Wrong { cluster_ahead_ms: 0 };
     for (state, left) in [(ClockState::Unknown, 1), (wrong, 1), (ClockState::Right, 0)] {
         node.handle_clock(state);
