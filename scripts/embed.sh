@@ -17,6 +17,8 @@ readonly repo
 readonly option=${1:-}
 readonly PATIENCE_SECONDS=60
 
+source "$repo/scripts/reader.sh"
+
 work=$(mktemp -d)
 scheme=http
 
@@ -93,14 +95,6 @@ add_dependencies() {
     source <(echo "${commands/--git REPOSITORY replica-sessions/--path \"\$repo\"/crates/replica}")
 }
 
-# Gives the project the versions and settings of the workspace, and the folder in which it compiles.
-# The project keeps its own features, so cargo reuses only dependencies whose features are the same.
-share_dependencies() {
-    cp -r "$repo/Cargo.lock" "$repo/.cargo" .
-    printf '[profile.dev.package."*"]\ncodegen-units = 1\n' >>.cargo/config.toml
-    export CARGO_BUILD_BUILD_DIR=${programs%/debug}
-}
-
 # Prints each Rust block of the guides as a module with public items, such as `attributes_2`. The blocks
 # that rustdoc ignores need other frameworks.
 guide_modules() {
@@ -138,28 +132,6 @@ free_ports() {
         fi
     done
     fail "no free ports"
-}
-
-# expect WHAT WANTED FOUND
-expect() {
-    [[ $2 == "$3" ]] || fail "$1: expected \"$2\", got \"$3\""
-    echo "  $1: $3"
-}
-
-# expect_part WHAT WANTED FOUND
-expect_part() {
-    [[ $3 == *"$2"* ]] || fail "$1: expected \"$2\" in \"$3\""
-    echo "  $1: $2"
-}
-
-# wait_for WHAT COMMAND…: waits until the command succeeds.
-wait_for() {
-    local what=$1 until=$((SECONDS + PATIENCE_SECONDS))
-    shift
-    until "$@" >/dev/null 2>&1; do
-        ((SECONDS < until)) || fail "timed out after $PATIENCE_SECONDS s: $what"
-        sleep 0.1
-    done
 }
 
 # visit NODE PATH [ARGUMENT]…: another browser than that of the README.

@@ -22,21 +22,6 @@ readonly PODS=10.78.0.0/16
 readonly SERVICES=10.79.0.0/24
 readonly START_SECONDS_MAX=300
 
-# A new mount of a hierarchy shows only the control group that run.sh has created.
-mount_own_groups() {
-    local mounts target type options
-    mounts=$(findmnt -nr -t cgroup,cgroup2 -o TARGET,FSTYPE,FS-OPTIONS)
-    while read -r target type options; do
-        umount "$target"
-        mount -t "$type" -o "$options" "$type" "$target"
-        if [[ $type == cgroup2 ]]; then
-            # A group with processes could pass no controllers on to the containers.
-            mkdir "$target/system"
-            echo $$ >"$target/system/cgroup.procs"
-        fi
-    done <<<"$mounts"
-}
-
 # The bridge has no ports, and there is no default route.
 create_network() {
     ip link set lo up
@@ -111,9 +96,6 @@ start_machines() {
     wait_until nft list chain ip kube-proxy services
 }
 
-# This also hides the sockets of the host's own containerd and systemd.
-mount -n -t tmpfs -o mode=755 tmpfs /run
-mount_own_groups
 create_network
 mkdir "$CLUSTER_TESTS_KUBERNETES"
 pushd "$CLUSTER_TESTS_KUBERNETES" >/dev/null
