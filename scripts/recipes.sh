@@ -6,7 +6,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly RECIPES=(prometheus dashboard systemd nginx haproxy docker sidecar install kubernetes helm tomcat)
+readonly RECIPES=(prometheus dashboard systemd nginx haproxy production docker sidecar install kubernetes
+    helm tomcat)
 readonly TOOLS="${CARGO_TARGET_DIR:-$PWD/target}/tools"
 export PATH="$PATH:/usr/sbin"
 
@@ -86,6 +87,28 @@ import_old_debian() {
         bullseye "$root" >/dev/null &&
         "${as_root[@]}" tar -cC "$root" . | docker import - replica-old-debian &&
         "${as_root[@]}" rm -rf --one-file-system "$root"
+}
+
+# The disk of a machine: this release of Debian, with all that the pages install, since the machines
+# reach no network.
+install_machine() {
+    local root=$TOOLS/machine as_root=()
+    local packages=systemd-sysv,systemd-timesyncd,dbus,openssh-server,sudo,iproute2,curl,haproxy,socat
+    [[ -e $root/complete ]] && return
+    ((EUID == 0)) || as_root=(sudo)
+    # shellcheck source=/dev/null
+    "${as_root[@]}" rm -rf --one-file-system "$root" &&
+        "${as_root[@]}" debootstrap --variant=minbase --include="$packages,python3-venv" \
+            "$(source /etc/os-release && echo "$VERSION_CODENAME")" "$root" >/dev/null &&
+        "${as_root[@]}" touch "$root/complete"
+}
+
+check_production() {
+    debian debootstrap debootstrap && debian systemd-nspawn systemd-container && debian ip iproute2 &&
+        debian ssh openssh-client && debian openssl openssl && debian curl curl &&
+        debian /usr/bin/pip3 python3-pip && install_machine &&
+        /usr/bin/pip3 download -q --dest "$TOOLS/wheels" Flask Flask-Session redis gunicorn &&
+        bash scripts/production/run.sh "$TOOLS" library sidecar
 }
 
 install_tomcats() {

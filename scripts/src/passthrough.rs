@@ -76,8 +76,8 @@ const TABLE: [Passthrough; 17] = [
     ),
     (
         "recipes",
-        "Runs the files of configs/: [nginx] [haproxy] [docker] [sidecar] [install] [kubernetes] \
-         [helm] [systemd] [prometheus] [dashboard] [tomcat]",
+        "Runs the files of configs/: [nginx] [haproxy] [production] [docker] [sidecar] [install] \
+         [kubernetes] [helm] [systemd] [prometheus] [dashboard] [tomcat]",
         Program::Script("scripts/recipes.sh"),
     ),
     (
