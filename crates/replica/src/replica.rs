@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
+use membership_machine::StopCause;
 use parking_lot::Mutex;
 use session::{Incarnation, TokenKeys};
 use tokio::sync::watch;
@@ -254,11 +255,11 @@ impl Replica {
         let is_drained = shared.is_drained.clone();
         let drain = async move {
             let mut asked = shared.drain_requested.subscribe();
-            tokio::select! {
-                () = signal => {}
+            let cause = tokio::select! {
+                () = signal => StopCause::Shutdown,
                 // The sender lives as long as `shared`.
-                _ = asked.wait_for(|asked| *asked) => {}
-            }
+                _ = asked.wait_for(|asked| *asked) => StopCause::Operator,
+            };
             shared.is_draining.store(true, Ordering::Relaxed);
             shared.driver.note_stop();
             if !shared.driver.has_joined() {
@@ -268,7 +269,7 @@ impl Replica {
                 return;
             }
             if let Some(membership) = &shared.membership {
-                membership.drain().await;
+                membership.drain(cause).await;
             }
             let grace = shared.config.node().drain_grace;
             if grace.is_zero() || crate::signal::is_stopped_from_terminal() {
@@ -286,6 +287,9 @@ impl Replica {
     /// Stops this node cleanly. It accepts no more requests for sessions, hands over its sessions
     /// and leaves the cluster (at most `node.drain_timeout`). Then it waits until all reachable
     /// nodes have its writes (at most [`FLUSH_TIMEOUT`]), and closes.
+    ///
+    /// If the other nodes have no room for its sessions, a node with `persistence.dir` keeps them in
+    /// its log instead.
     ///
     /// See the example of [`drain_on`](Self::drain_on).
     ///

@@ -189,7 +189,7 @@ fn start_all_until_ready(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
 
 /// Forms a cluster with one backup, whose nodes use this share of 16 MiB for users who never return.
 /// Returns the number of these users.
-fn form_filled(cluster: &Cluster, nodes: usize, percent: usize) -> Result<usize> {
+pub(super) fn form_filled(cluster: &Cluster, nodes: usize, percent: usize) -> Result<usize> {
     cluster.set("replication.mode", Mode::PrimaryBackup.to_string());
     cluster.set("limits.memory", "16MiB");
     cluster.form(nodes)?;
@@ -226,6 +226,6 @@ fn peak_percent(cluster: &Cluster, node: usize, is_over: IsOver<'_>) -> Result<u
 }
 
 /// The sum of a counter over the running nodes.
-fn total(cluster: &Cluster, counter: &str) -> Result<u64> {
+pub(super) fn total(cluster: &Cluster, counter: &str) -> Result<u64> {
     cluster.running().into_iter().map(|node| Ok(cluster.status(node)?.counters[counter])).sum()
 }

@@ -13,6 +13,7 @@ mod devices;
 mod disks;
 mod everybody;
 mod histories;
+mod kept_shares;
 mod keys;
 mod limiters;
 mod majority;
@@ -166,6 +167,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::scripted("small-fixed-member", capacity::small_fixed_member),
     Scenario::scripted("scale-in-without-room", capacity::scale_in_without_room),
     Scenario::scripted("mode-without-room", capacity::mode_without_room),
+    Scenario::scripted("share-all-stop", kept_shares::all_stop_in_turn),
+    Scenario::scripted("share-restarts", kept_shares::restarts),
+    Scenario::scripted("share-never-returns", kept_shares::never_returns),
+    Scenario::scripted("share-flooded", kept_shares::scale_in_while_evicting),
+    Scenario::scripted("share-port", kept_shares::port_keeps_its_quorum),
     Scenario::scripted("large-hash", capacity::large_hash),
     Scenario::scripted("quiet-rollout", capacity::quiet_rollout),
     Scenario::scripted("jump-alone", clocks::jump_alone),

@@ -68,14 +68,18 @@ impl Healing {
         if refrains { ClusterStep::Stay } else { step }
     }
 
-    /// A group that continues the view with the members in reach, and their names.
+    /// A group that continues the view with the members in reach or awaited, and their names.
     // Rules recover-without-leader (G2), larger-cluster-supersedes (G5).
     pub(crate) fn recover(&self, known: &Knowledge, view: &View) -> (NewGroup, Vec<String>) {
         let surroundings = self.surroundings(known, 0);
         let staying: BTreeSet<&MemberName> =
             surroundings.reachable_members().chain([&known.local.name]).collect();
+        // Rule keep-share-without-room (M4).
+        let is_awaited = |member: &Member| {
+            member.incarnation.is_some_and(|it| known.kept_shares.awaited().contains(&it))
+        };
         let members: Vec<&Member> =
-            view.members.iter().filter(|member| staying.contains(&member.name)).collect();
+            view.members.iter().filter(|it| staying.contains(&it.name) || is_awaited(it)).collect();
         let names: Vec<String> = members.iter().map(|member| member.name.to_string()).collect();
         tracing::warn!("continuing the cluster with {}", names.join(", "));
         let survivors = members.iter().filter_map(|member| member.incarnation).collect();

@@ -69,6 +69,25 @@ pub enum Stage {
     Leaving,
 }
 
+/// What a process knows when it begins to stop.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stop {
+    /// Why it stops.
+    pub cause: StopCause,
+    /// If it evicts anonymous sessions already: its memory without those.
+    pub lasting_bytes: Option<u64>,
+}
+
+/// Why this process stops.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StopCause {
+    /// A signal or the application. The node may be back soon, and the others may stop next.
+    #[default]
+    Shutdown,
+    /// An operator drains the node, and has checked that the others have room.
+    Operator,
+}
+
 /// The times and the connections at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {

@@ -1,7 +1,7 @@
 //! Everything that this node has heard, and what follows from it directly. The parts that decide
 //! only read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::wire::{WIRE_VERSION, WIRE_VERSION_MIN};
@@ -11,6 +11,7 @@ use session::Incarnation;
 use crate::census::PlannedSize;
 use crate::clusters::ReachedNode;
 use crate::inputs::{LocalNode, Observation, ObservedConnection, Settings, Stage};
+use crate::kept_shares::KeptShares;
 use crate::known_cluster::{KnownCluster, is_plausible};
 use crate::message::SnapshotVersion;
 use crate::missing_nodes::MissingNodes;
@@ -26,11 +27,14 @@ pub(crate) struct Knowledge {
     pub(crate) planned_size: PlannedSize,
     pub(crate) stage: Stage,
     pub(crate) observed: Observation,
+    /// True if this node has a session log, and its disk works.
+    pub(crate) writes_log: bool,
     pub(crate) voter: Option<LocalVoter>,
     pub(crate) seeds: Seeds,
     pub(crate) missing: MissingNodes,
     pub(crate) peers: PeerStatuses,
     pub(crate) suspected: SuspectedMembers,
+    pub(crate) kept_shares: KeptShares,
     pub(crate) cluster: KnownCluster,
     pub(crate) shard_view: ShardView,
 }
@@ -53,10 +57,12 @@ impl Knowledge {
             settings,
             stage: Stage::Serving,
             observed: Observation::default(),
+            writes_log: false,
             voter: None,
             missing: MissingNodes::default(),
             peers: PeerStatuses::default(),
             suspected: SuspectedMembers::default(),
+            kept_shares: KeptShares::default(),
             cluster: KnownCluster::default(),
             shard_view: ShardView::default(),
         }
@@ -68,6 +74,17 @@ impl Knowledge {
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.stage > Stage::Serving
+    }
+
+    /// True if that member hands its sessions over, or keeps its share.
+    pub(crate) fn is_departing(&self, member: &Member) -> bool {
+        member.leaving || self.kept_shares.contains(member)
+    }
+
+    /// The suspected members, except those for which the cluster waits.
+    // Rule keep-share-without-room (M4).
+    pub(crate) fn removable_suspects(&self) -> BTreeSet<Incarnation> {
+        self.suspected.get() - self.kept_shares.awaited()
     }
 
     /// True if the shards run as a member.

@@ -83,7 +83,8 @@ impl Leader {
             self.last_unanimous = status.last_unanimous.or(self.last_unanimous);
         }
         if let Some(sender) = sender {
-            self.reports.handle_report(sender, status.suspects.clone(), millis(known.now()));
+            let suspects = &status.suspects - known.kept_shares.awaited();
+            self.reports.handle_report(sender, suspects, millis(known.now()));
         }
     }
 
@@ -132,7 +133,7 @@ impl Leader {
     ) {
         let Some(own) = known.shard_view.incarnation() else { return };
         let now_ms = millis(known.now());
-        self.reports.handle_report(own, known.suspected.get().clone(), now_ms);
+        self.reports.handle_report(own, known.removable_suspects(), now_ms);
         self.accepted_losses.retain(|incarnation| view.contains(*incarnation));
         let removed = self.reports.decide(view, own, term, now_ms);
         // The leader probes distant suspects before it removes them.
@@ -241,7 +242,7 @@ fn voter_candidate(
         name: member.name.clone(),
         zone: member.zone.clone(),
         liveness,
-        leaving: member.leaving,
+        leaving: known.is_departing(member),
         caught_up: raft.caught_up.contains(&raft_id),
     };
     Some((raft_id, candidate))

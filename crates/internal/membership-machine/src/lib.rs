@@ -14,7 +14,7 @@
 //!      │          or above a smaller cluster └──────┤
 //!      │                                            ▼ `drain`
 //!      │                                         Draining
-//!      │ `leave`                                    │ `leave`, and the sessions are handed over
+//!      │ `leave`                                    │ `leave`, and the sessions are handed over or kept
 //!      └─────────────────────────────────────────► Left
 //! ```
 //!
@@ -33,7 +33,8 @@
 //!  shard_view          the view of the shards          departure         drain, leave, exit
 //!  missing_nodes       who should be a member          leader            remove, choose voters
 //!  census              what fencing must know          other_clusters    sessions elsewhere
-//!                                                      restore           sessions in logs
+//!  kept_shares         who stops without a handover    restore           sessions in logs
+//!                                                      share             hand over, or keep
 //!                                                      discovery         whom to connect with
 //!                                                      status_broadcast  what to tell the peers
 //!                                                      progress          what to tell operators
@@ -54,6 +55,7 @@ mod healing;
 mod idle;
 mod inputs;
 mod joining;
+mod kept_shares;
 mod knowledge;
 mod known_cluster;
 mod leader;
@@ -71,6 +73,7 @@ mod restore;
 mod restore_progress;
 mod seeds;
 mod shard_view;
+mod share;
 mod status_broadcast;
 mod suspected_members;
 pub mod suspects;
@@ -83,8 +86,8 @@ pub use clusters::RECOVER_AFTER_MS;
 pub use discovery::Wanted;
 pub use founding::LISTEN_MS;
 pub use inputs::{
-    LocalLog, LocalNode, Observation, ObservedConnection, Settings, ShardStatus, Stage, TICK,
-    millis,
+    LocalLog, LocalNode, Observation, ObservedConnection, Settings, ShardStatus, Stage, Stop,
+    StopCause, TICK, millis,
 };
 pub use joining::too_little_memory;
 pub use knowledge::Route;

@@ -16,7 +16,7 @@ use crate::discovery::Discovery;
 use crate::founding::Founding;
 use crate::healing::{Healing, with_new_address, without_members};
 use crate::idle::{IDLE_AFTER, is_cluster_steady};
-use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage};
+use crate::inputs::{LocalLog, LocalNode, Observation, Settings, ShardStatus, Stage, Stop};
 use crate::joining::Joining;
 use crate::knowledge::{Knowledge, Route};
 use crate::known_cluster::is_plausible;
@@ -30,6 +30,7 @@ use crate::raft::{LocalVoter, ProposeError, RequestSender};
 use crate::restore::{LogSurroundings, Restore};
 use crate::restore_progress::RestoreProgress;
 use crate::seeds::SearchResults;
+use crate::share::Share;
 use crate::status_broadcast::StatusBroadcast;
 
 /// The membership of this process.
@@ -315,6 +316,7 @@ impl MembershipMachine {
 
     /// The report of this node's log of sessions; `None` if it has none.
     pub fn handle_log_report(&mut self, report: Option<LogReport>) {
+        self.known.writes_log = report.as_ref().is_some_and(|report| report.is_written);
         let unrestored = self.restore.handle_report(&self.known, report);
         self.output.push(Action::ExpectSessions(unrestored));
     }
@@ -326,8 +328,9 @@ impl MembershipMachine {
 
     // --- commands ---
 
-    /// Begins to hand over the sessions, but stays a member.
-    pub fn drain(&mut self) {
+    /// Begins to hand over the sessions, unless it keeps them, but stays a member.
+    pub fn drain(&mut self, stop: Stop) {
+        self.departure.handle_stop(stop);
         self.known.stage = self.known.stage.max(Stage::Draining);
     }
 
@@ -365,6 +368,7 @@ impl MembershipMachine {
         if let Some(refusal) = self.restore.recovery_refusal(&self.known) {
             return Err(refusal);
         }
+        self.known.kept_shares.give_up();
         Ok(self.recover())
     }
 
@@ -398,6 +402,7 @@ impl MembershipMachine {
 
     /// Takes every step that is possible within the chosen cluster.
     pub fn advance(&mut self, shards: &ShardStatus, log: Option<LocalLog>) {
+        self.review_shares();
         self.other_clusters.end_wait(&self.known, &mut self.output);
         self.admission.advance(&self.known, self.restore.holds_requests(), &mut self.output);
         self.request_snapshots();
@@ -530,6 +535,18 @@ impl MembershipMachine {
         self.adopt(snapshot);
     }
 
+    /// The choice of this node depends on the news of its peers, and is news itself.
+    fn review_shares(&mut self) {
+        let review = |known: &mut Knowledge, own| {
+            known.kept_shares.review(&known.cluster, &known.peers, own, known.observed.now);
+        };
+        review(&mut self.known, None);
+        if self.departure.choose_share(&self.known) == Some(Share::Keep) {
+            let own = self.known.listed_incarnation();
+            review(&mut self.known, own);
+        }
+    }
+
     fn request_snapshots(&mut self) {
         let leads = self.known.leads();
         let Knowledge { cluster, peers, observed, .. } = &mut self.known;
@@ -563,7 +580,7 @@ impl MembershipMachine {
             is_stopping: known.is_stopping(),
             has_founded_without_all_seeds: self.founding.awaits_seeds(),
             has_leader: known.has_leader(),
-            needed: shards.needed_leavers.clone(),
+            needed: &shards.needed_leavers | known.kept_shares.awaited(),
             log: self.restore.report().cloned(),
         }
     }

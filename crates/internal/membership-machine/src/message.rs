@@ -83,7 +83,8 @@ pub struct NodeStatus {
     pub has_founded_without_all_seeds: bool,
     /// True if it leads its group, or reaches the leader.
     pub has_leader: bool,
-    /// The leaving members on which its requests still depend.
+    /// The leaving members on which its requests still depend, and the other members that the cluster
+    /// waits for because they keep their share (rule M4).
     pub needed: BTreeSet<Incarnation>,
     /// `None` if it has no log of sessions.
     pub log: Option<LogReport>,

@@ -87,6 +87,7 @@ impl Restore {
     ) -> Unrestored {
         let is_established = own.as_ref().is_some_and(|own| own.is_established);
         let mut unrestored = own.as_ref().map_or(Unrestored::Nothing, |own| own.unrestored);
+        unrestored = unrestored.max(level_for_kept_shares(known));
         let mut reports = Vec::new();
         for (name, node) in known.reached_nodes() {
             let Some(report) = known.peers.log_report(&name) else { continue };
@@ -127,6 +128,21 @@ impl Restore {
                 output.push(Action::SendList(name.clone(), list));
             }
         }
+    }
+}
+
+/// The log of a member that keeps its share may return. If the other owners of a slot have restarted,
+/// their sessions wait for that log too.
+// Rule keep-share-without-room (M4).
+fn level_for_kept_shares(known: &Knowledge) -> Unrestored {
+    let Some(view) = known.cluster.view() else { return Unrestored::Nothing };
+    let has_lost_slots = view.layouts.first().is_some_and(|it| view.has_lost_slots_since(it.epoch));
+    if has_lost_slots && !known.kept_shares.awaited().is_empty() {
+        Unrestored::Needed
+    } else if view.members.iter().any(|member| known.kept_shares.contains(member)) {
+        Unrestored::Possible
+    } else {
+        Unrestored::Nothing
     }
 }
 

@@ -7,6 +7,11 @@ use crate::profile::MemoryUse;
 /// Limits count as equal down to this percentage. Machines of one type differ a little.
 const EQUAL_LIMIT_PERCENT: u64 = 95;
 
+/// Each shard has its own limit, and owns its slots by chance. The fullest one holds three standard
+/// deviations more than the average. With 256 slots, that is this many times `√(p × (1 − p))` of its
+/// sessions, if the process owns the part `p` of all slots.
+const FULLEST_SHARD_EXCESS: f64 = 3.0 / 16.0;
+
 /// Decides when the shards of a process [evict their surplus](crate::Node::evict_surplus).
 ///
 /// That signs users out, so it is only for a process that a change of owners would otherwise kill.
@@ -101,6 +106,18 @@ impl MemoryUse {
         after <= before || self.can_hold(self.bytes.saturating_mul(after) / before)
     }
 
+    /// False if a shard of this member of `layout` would probably evict sessions, once only that many
+    /// members are left.
+    // Rule keep-share-without-room (M4).
+    #[must_use]
+    pub fn has_room_among(self, members: usize, layout: &Layout) -> bool {
+        let part_among = |members: usize| layout.copies.among(members) as f64 / members as f64;
+        let before = part_among(layout.members.len());
+        let after = part_among(members);
+        let fullest = FULLEST_SHARD_EXCESS.mul_add((after * (1.0 - after)).sqrt(), after);
+        after <= before || self.can_hold((self.bytes as f64 * fullest / before) as u64)
+    }
+
     const fn can_hold(self, bytes: u64) -> bool {
         bytes <= self.bytes_max / 100 * EVICT_ABOVE_PERCENT as u64
     }
@@ -174,6 +191,19 @@ mod tests {
             assert!(!evicts(&mut guard, 0, &view, Some(100)));
             assert_eq!(evicts(&mut guard, 900, &view, Some(100)), must_evict);
         }
+    }
+
+    /// Tests rule keep-share-without-room (M4).
+    #[test]
+    fn bound_fullest_shard_excess() {
+        let has_room = |percent, copies, members: &[u64]| {
+            let layout = Layout { copies, ..agreed(8, &[members]).layouts.remove(0) };
+            memory(percent, 100).has_room_among(members.len() - 1, &layout)
+        };
+        let two = Copies::Count(2.try_into().unwrap());
+        assert!(has_room(60, two, &[1, 2, 3, 4, 5, 6]) && !has_room(62, two, &[1, 2, 3, 4, 5, 6]));
+        assert!(has_room(59, two, &[1, 2, 3]), "two members own all slots, so no shard is fuller");
+        assert!(has_room(99, two, &[1, 2]) && has_room(99, Copies::All, &[1, 2, 3]));
     }
 
     /// Tests rule join-with-room (M3).

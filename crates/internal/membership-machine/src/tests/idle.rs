@@ -56,7 +56,7 @@ fn it_does_not_idle_until_the_cluster_is_steady_again() {
         |node| peer(node, "a").leads = false,
         |node| peer(node, "c").snapshot = Some(draining(node)),
         |node| node.commit(&draining(node)),
-        |node| node.machine.drain(),
+        |node| node.machine.drain(crate::Stop::default()),
     ];
     for (number, begin) in troubles.into_iter().enumerate() {
         let mut node = idling("b");

@@ -5,6 +5,7 @@ mod founding;
 mod idle;
 mod missing;
 pub(crate) mod node;
+mod shares;
 
 use std::collections::BTreeSet;
 

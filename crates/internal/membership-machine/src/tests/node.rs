@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::persistence::LogReport;
 use protocol::wire::WIRE_VERSION_MIN;
-use protocol::{Copies, MembershipCommand, MembershipState, View};
+use protocol::{Copies, MembershipCommand, MembershipState, MemoryUse, View};
 use session::{Incarnation, Time};
 
 use crate::inputs::millis;
@@ -23,6 +23,8 @@ pub(super) struct Node {
     pub(super) machine: MembershipMachine,
     pub(super) shards: ShardStatus,
     pub(super) log_report: Option<LogReport>,
+    /// That of this node, and of each peer.
+    pub(super) memory: Option<MemoryUse>,
     pub(super) is_disk_busy: bool,
     pub(super) is_name_in_use: bool,
     pub(super) needs_quorum: bool,
@@ -41,6 +43,7 @@ pub(super) struct Peer {
     pub(super) reaches_leader: bool,
     /// True if it has sessions even when it is not a member.
     pub(super) keeps_sessions: bool,
+    pub(super) is_stopping: bool,
     pub(super) needed: BTreeSet<Incarnation>,
     pub(super) log_report: Option<LogReport>,
     /// True while its statuses wait behind a long message.
@@ -58,6 +61,7 @@ impl Node {
             machine: MembershipMachine::new(local, settings),
             shards: ShardStatus::default(),
             log_report: None,
+            memory: None,
             is_disk_busy: false,
             is_name_in_use: false,
             needs_quorum: false,
@@ -137,7 +141,7 @@ impl Node {
             start: START,
             is_member: true,
             exchanges_heartbeats: true,
-            memory: None,
+            memory: self.memory,
         };
         let connections = self.peers.keys().map(|name| ((*name).into(), connection)).collect();
         let session_time = Time(millis(self.now));
@@ -145,6 +149,7 @@ impl Node {
             now: self.now,
             session_time,
             connections,
+            memory: self.memory.unwrap_or_default(),
             needs_quorum: self.needs_quorum,
             holds_list: self.holds_list,
             ..Observation::default()
@@ -152,7 +157,14 @@ impl Node {
         self.machine.observe(observed);
         for (name, peer) in self.peers.clone().into_iter().filter(|(_, it)| !it.is_held_up) {
             let Peer {
-                snapshot, leads, reaches_leader, keeps_sessions, needed, log_report, ..
+                snapshot,
+                leads,
+                reaches_leader,
+                keeps_sessions,
+                is_stopping,
+                needed,
+                log_report,
+                ..
             } = peer;
             let incarnation = snapshot.as_ref().and_then(|it| incarnation(&it.view, name));
             let seen = snapshot.as_ref().map(ClusterSnapshot::version);
@@ -162,6 +174,7 @@ impl Node {
                 is_member: incarnation.is_some(),
                 may_hold_sessions: incarnation.is_some() || keeps_sessions,
                 has_leader: leads || reaches_leader,
+                is_stopping,
                 needed,
                 log: log_report,
                 ..NodeStatus::default()

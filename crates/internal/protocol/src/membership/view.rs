@@ -237,7 +237,8 @@ impl View {
     }
 
     /// True if a slot has lost all authoritative owners after this epoch.
-    pub(crate) fn has_lost_slots_since(&self, epoch: u64) -> bool {
+    #[must_use]
+    pub fn has_lost_slots_since(&self, epoch: u64) -> bool {
         self.losses.values().any(|lost_in| *lost_in > epoch)
     }
 

@@ -10,6 +10,7 @@ use session::{Session, SessionKey, SessionState, Time, VersionVector};
 use crate::cluster::{Cluster, ReasonToAsk};
 use crate::event::OpenOutcome;
 use crate::liveness::ClockState;
+use crate::persistence::Unrestored;
 use crate::store::{StateRef, Store};
 use crate::unavailable::{Claim, OutsideHolders, UnavailableReason};
 pub(crate) use pending::{PendingRead, PendingReads, Purpose};
@@ -83,8 +84,7 @@ impl ReadContext<'_> {
         }
         let confirmed = self.cluster.is_authoritative_for(read.key)
             || read.is_confirmed()
-            || !self.cluster.is_minority()
-                && self.cluster.has_only_dead_owners(read.key.slot(), now);
+            || self.has_given_up_owners(read.key, now);
         let confirmed = confirmed && self.is_confirmed_by_newest_owner(read);
         let all_answered = self.has_all_answers_for(read, now);
         let time = self.cluster.clock_state.to_cluster(now);
@@ -164,6 +164,15 @@ impl ReadContext<'_> {
         // A tombstone is valid no matter which node sent it.
         let has_ended = || matches!(self.copy_for(read), Some(StateRef::Ended(_)));
         self.cluster.doubt(read.may_expire.is_some(), now).filter(|_| !has_ended())
+    }
+
+    /// True if no request waits for any owner of this key any more. A logout needs an owner, so none
+    /// is given up while its log may bring the session back.
+    // Rules wait-for-absent (V13), keep-share-without-room (M4).
+    fn has_given_up_owners(&self, key: SessionKey, now: Time) -> bool {
+        !self.cluster.is_minority()
+            && self.outside_holders.unrestored == Unrestored::Nothing
+            && self.cluster.has_only_dead_owners(key.slot(), now)
     }
 
     /// What the client has seen and the known copy lacks.

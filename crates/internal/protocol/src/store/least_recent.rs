@@ -7,7 +7,7 @@ use session::reserved::{EXPIRES_AT, REFRESH_TOKEN, STARTED_BY};
 use session::{Session, SessionKey, Slot, Time, is_state_of_port};
 
 use super::Store;
-use super::entry::Entry;
+use super::entry::{Entry, memory_of};
 use super::sorted_list::SortedList;
 
 /// A search keeps the oldest 1/32 of a slot as candidates for eviction. So an eviction costs the
@@ -145,6 +145,15 @@ impl Candidates {
 }
 
 impl Store {
+    /// The memory without the sessions that rule M1 evicts. This reads all sessions.
+    #[must_use]
+    pub fn lasting_bytes(&self, evicts_keys: bool) -> usize {
+        let entries = self.slots.iter().flat_map(|slot| slot.sessions.iter());
+        let anonymous = entries
+            .filter(|it| EvictionClass::of(&it.session, evicts_keys) == EvictionClass::Anonymous);
+        self.bytes.saturating_sub(anonymous.map(|it| memory_of(&it.session)).sum())
+    }
+
     /// The slots that have live sessions.
     pub(crate) fn slots_in_use(&self) -> impl Iterator<Item = Slot> {
         self.slots.iter().filter_map(|slot| Some(slot.sessions.iter().next()?.key.slot()))

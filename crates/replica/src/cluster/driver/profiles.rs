@@ -197,6 +197,12 @@ impl Driver {
         self.shards.iter().map(|shard| shard.lock().node.store().bytes() as u64).sum()
     }
 
+    /// The memory of this process now. Its profile lags behind.
+    pub(crate) fn own_memory(&self) -> MemoryUse {
+        let bytes = self.used_bytes();
+        MemoryUse { bytes, ..self.profiles.lock().own.memory }
+    }
+
     /// The sessions and the tombstones of this process, whether it is a member or not.
     pub(crate) fn count_entries(&self) -> (usize, usize) {
         let mut sessions = 0;

@@ -22,6 +22,21 @@ impl Driver {
         self.has_evicted_users.load(Ordering::Relaxed)
     }
 
+    /// If this process is short of memory and evicts sessions anyway: its memory without those.
+    // Rule keep-share-without-room (M4).
+    pub(crate) fn lasting_bytes(&self) -> Option<u64> {
+        let room = self.options.bytes_max as u64 / 100 * ROOM_BELOW_PERCENT;
+        let is_evicting = self.any_shard(|node| node.counters().evicted > 0)
+            && self.any_shard(|node| node.store().bytes() as u64 > room);
+        is_evicting.then(|| {
+            let mut bytes = 0;
+            self.for_each_shard(|node| {
+                bytes += node.store().lasting_bytes(self.options.evicts_keys);
+            });
+            bytes as u64
+        })
+    }
+
     /// Passes a message of a comparison on. Its sessions arrive too fast to wait for the next tick.
     pub(super) fn handle_repair_message(&self, from: Incarnation, envelope: Envelope) {
         let shard = usize::from(envelope.shard);

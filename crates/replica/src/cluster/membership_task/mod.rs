@@ -19,7 +19,7 @@ mod task;
 
 use std::sync::Arc;
 
-use membership_machine::{LocalNode, Progress, ProposeError, RestoreProgress};
+use membership_machine::{LocalNode, Progress, ProposeError, RestoreProgress, StopCause};
 use protocol::MembershipCommand;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -67,9 +67,9 @@ impl MembershipHandle {
     }
 
     /// Begins to hand over the sessions of this node. It still serves them.
-    pub(crate) async fn drain(&self) {
+    pub(crate) async fn drain(&self, cause: StopCause) {
         // If the task has ended, there is nothing to hand over.
-        let _ = self.commands.send(Command::Drain).await;
+        let _ = self.commands.send(Command::Drain(cause)).await;
     }
 
     /// Hands over the sessions of this node, and returns when it has left the cluster.

@@ -6,7 +6,7 @@ use membership::RaftStore;
 use membership_machine::{
     Action, Answer, ClusterSnapshot, LocalLog, LocalNode, MembershipMachine, MembershipMessage,
     NewGroup, Observation, ObservedConnection, Progress, ProposalKind, ProposeError, RaftNode,
-    RestoreProgress, SearchResults, Settings, ShardStatus, Stage, TICK,
+    RestoreProgress, SearchResults, Settings, ShardStatus, Stage, Stop, StopCause, TICK,
 };
 use protocol::{MemberName, MembershipCommand};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -25,7 +25,7 @@ use crate::machine::own_address_towards;
 #[derive(Debug)]
 pub(super) enum Command {
     /// Begin to hand over the sessions, but stay a member.
-    Drain,
+    Drain(StopCause),
     /// Hand over the sessions and leave the cluster; answered when this node has left.
     Leave(oneshot::Sender<()>),
     Propose(MembershipCommand, oneshot::Sender<Result<u64, ProposeError>>),
@@ -205,7 +205,7 @@ impl MembershipTask {
             now: self.started.elapsed(),
             session_time: self.driver.clock.now(),
             connections: connections.collect(),
-            memory: self.driver.memory_of(&peers.own_name()).unwrap_or_default(),
+            memory: self.driver.own_memory(),
             are_voters_disputed: self.driver.is_disputed(shared::VOTERS),
             needs_quorum,
             holds_list,
@@ -287,9 +287,10 @@ impl MembershipTask {
     /// An answer fails only if the caller has given up.
     async fn handle_command(&mut self, command: Command) -> Next {
         match command {
-            Command::Drain => self.machine.drain(),
+            Command::Drain(cause) => self.drain(cause),
             Command::Leave(done) => {
                 self.leaving.push(done);
+                self.drain(StopCause::Shutdown);
                 self.machine.leave();
             }
             Command::Finish(done) => {
@@ -325,6 +326,14 @@ impl MembershipTask {
             }
         }
         Next::Advance
+    }
+
+    /// Only the first call counts.
+    fn drain(&mut self, cause: StopCause) {
+        if self.machine.stage() == Stage::Serving {
+            let lasting_bytes = self.driver.log.as_ref().and_then(|_| self.driver.lasting_bytes());
+            self.machine.drain(Stop { cause, lasting_bytes });
+        }
     }
 
     /// Restores the sessions without the logs that are missing. Returns what was waiting.
