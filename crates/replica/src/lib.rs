@@ -103,14 +103,14 @@ pub use replica::Replica;
 #[doc(hidden)]
 pub use replica::keyspace;
 pub use session::Session;
-pub use session::events::{SessionEvent, SessionEventKind, SessionEvents};
+pub use session::credentials::refresh_token::{RefreshToken, Refreshed};
 pub use session::key::{
     Codec, Counter, IntoValue, Json, JsonError, Key, Messages, Raw, Register, Set,
 };
-pub use session::plan::Attributes;
-pub use session::refresh_token::{RefreshToken, Refreshed};
-pub use session::sign_in::SignIn;
+pub use session::logins::sign_in::SignIn;
+pub use session::users::events::{SessionEvent, SessionEventKind, SessionEvents};
 pub use session::users::{EndedAll, ParseHandleError, SessionHandle, SessionSummary};
+pub use session::working_copy::plan::Attributes;
 pub use signal::{shutdown_signal, shutdown_signal_with};
 pub use status::health::Health;
 pub use status::network::{LaneStatus, NetworkStatus};

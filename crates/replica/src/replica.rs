@@ -31,8 +31,8 @@ use crate::persistence::LogThread;
 use crate::read_mostly::ReadMostly;
 use crate::refusals::Refusals;
 use crate::runtime::{NodeRuntime, Spawner};
-use crate::session::namespace::{Application, Applications, Namespace};
 use crate::session::repository::Repository;
+use crate::session::repository::namespace::{Application, Applications, Namespace};
 use crate::session::system_time;
 
 /// The *node*: the part of your program that stores sessions, and copies them to your other

@@ -28,7 +28,7 @@ use crate::read_mostly::ReadMostly;
 use crate::replica::{Replica, Shared};
 use crate::runtime::{NodeRuntime, Spawner, is_clock_paused};
 use crate::secrets::Secrets;
-use crate::session::namespace::Applications;
+use crate::session::repository::namespace::Applications;
 use crate::status::risks::watch_risks;
 
 impl Replica {

@@ -17,9 +17,9 @@ use super::Answer;
 use super::sessions::date;
 use crate::cluster::ends::store_expiry;
 use crate::replica::Replica;
+use crate::session::credentials::refresh_token::RefreshToken;
 use crate::session::key::{Codec as _, Json};
-use crate::session::namespace::{Namespace, without_namespace};
-use crate::session::refresh_token::RefreshToken;
+use crate::session::repository::namespace::{Namespace, without_namespace};
 use crate::session::system_time;
 use crate::session::users::SessionHandle;
 

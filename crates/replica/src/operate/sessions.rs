@@ -15,7 +15,7 @@ use super::Answer;
 use crate::cluster::ends::store_expiry;
 use crate::error::{OpenError, Result};
 use crate::replica::Replica;
-use crate::session::namespace::Namespace;
+use crate::session::repository::namespace::Namespace;
 use crate::session::users::{EndedAll, SessionHandle, SessionSummary};
 
 /// Number of slots in every cluster.

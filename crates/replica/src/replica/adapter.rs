@@ -10,7 +10,7 @@ use super::Replica;
 use crate::cluster::membership_task::MembershipHandle;
 use crate::error::Result;
 use crate::session::Session;
-use crate::session::time::system_time;
+use crate::session::repository::time::system_time;
 
 tokio::task_local! {
     pub(super) static HAS_CALLED_END_ALL: Cell<bool>;

@@ -9,13 +9,13 @@ use session::{
 
 use super::Replica;
 use crate::error::{OpenError, RefreshError, Result};
-use crate::session::key::{Codec as _, Json};
-use crate::session::namespace::without_namespace;
-use crate::session::refresh_token::{
+use crate::session::credentials::refresh_token::{
     ExchangeStep, NewRefreshToken, RefreshToken, Refreshed, Validity,
 };
+use crate::session::key::{Codec as _, Json};
 use crate::session::repository::Loaded;
-use crate::session::time::Lifetime;
+use crate::session::repository::namespace::without_namespace;
+use crate::session::repository::time::Lifetime;
 use crate::session::users::SessionHandle;
 
 impl Replica {

@@ -6,8 +6,8 @@ use super::Replica;
 use crate::config::CookieSection;
 use crate::error::OpenError;
 use crate::session::Session;
-use crate::session::events::SessionEvents;
-use crate::session::namespace::Namespace;
+use crate::session::repository::namespace::Namespace;
+use crate::session::users::events::SessionEvents;
 
 impl Replica {
     /// Opens a session by its id, in a background job or a program without the web layer.

@@ -1,48 +1,36 @@
 //! The session handle: applications read and edit a session through it.
 //!
-//! A [`Session`] holds a [`WorkingCopy`], in which the handler makes a [`plan`]. [`commit`] carries
-//! the plan out through the [`Repository`], which asks the driver; [`login`] and [`logout`] have the
-//! steps that change the id. The working copy is private to this module: the web layer hands a
-//! `Client` to `request`, and gets a `Reply`.
+//! A [`Session`] holds a [`WorkingCopy`], in which the handler makes a plan. [`commit`] carries the
+//! plan out through the [`Repository`], which asks the driver. The working copy is private to this
+//! module: the web layer hands a `Client` to `request`, and gets a `Reply`.
+//!
+//! From the bottom up; no module imports a later one:
+//!
+//! | module | job |
+//! |---|---|
+//! | [`key`] | typed names of attributes |
+//! | [`repository`] | reads and commits of one application |
+//! | [`users`] | handles, lists and events |
+//! | [`credentials`] | refresh tokens and stamps |
+//! | [`working_copy`] | what a request has read, plans and has done, as plain data |
+//! | [`open`], [`ended`] | gets a session, and waits for its end |
+//! | [`attributes`] | plans edits |
+//! | [`commit`] | the writes of an edit, a login and a logout |
+//! | [`logins`] | plans sign-ins and sign-outs |
+//! | `request` | from the cookies that arrive to the cookies that leave |
 
 mod attributes;
-mod commit;
-#[cfg(feature = "axum")]
-mod csrf;
-mod device;
-mod earlier_ids;
+pub(crate) mod commit;
+pub(crate) mod credentials;
 mod ended;
-pub(crate) mod events;
-mod example_mark;
-mod failure;
-pub(crate) mod finish_on_drop;
-mod form_key;
-mod found;
 pub(crate) mod key;
-mod login;
-mod login_time;
-mod logout;
-mod messages;
-pub(crate) mod namespace;
-mod new_id;
+pub(crate) mod logins;
 mod open;
-pub(crate) mod plan;
-mod refresh_cookie;
-pub(crate) mod refresh_token;
-mod remember;
-mod repeats;
 pub(crate) mod repository;
 #[cfg(feature = "axum")]
 pub(crate) mod request;
-#[cfg(feature = "axum")]
-mod resume;
-mod rotated_ids;
-pub(crate) mod sign_in;
-mod stamp;
-mod successor;
-pub(crate) mod time;
 pub(crate) mod users;
-mod working_copy;
+pub(crate) mod working_copy;
 
 use std::fmt;
 use std::sync::Arc;
@@ -54,11 +42,12 @@ use session::{EndReason, SessionId, UserName};
 use tokio::sync::Semaphore;
 
 use crate::error::{Error, Result};
-use crate::session::namespace::without_namespace;
 use crate::session::repository::Repository;
-pub(crate) use crate::session::time::system_time;
+use crate::session::repository::namespace::without_namespace;
+pub(crate) use crate::session::repository::time::system_time;
 use crate::session::users::SessionHandle;
 use crate::session::working_copy::WorkingCopy;
+use crate::session::working_copy::plan::Scope;
 
 /// Reads and edits the session of a visitor. Take it as an argument of your handler.
 ///
@@ -290,7 +279,7 @@ impl Session {
     /// # Ok(()) }
     /// ```
     pub fn discard_except_sign_out(&self) {
-        self.working().limit_to(plan::Scope::Endings);
+        self.working().limit_to(Scope::Endings);
     }
 
     /// Sets how many nodes must acknowledge the later commits of this request, instead of

@@ -9,10 +9,10 @@ use session::{EndReason, IdPrefix, SKEW_MS_MAX, SessionId, SessionKey, Tombstone
 use crate::cluster::driver::millis;
 use crate::error::Result;
 use crate::session::Session;
-use crate::session::found::Presence;
+use crate::session::repository::time::{Lifetime, TimeLimit};
 use crate::session::repository::{Loaded, Repository};
-use crate::session::time::{Lifetime, TimeLimit};
 use crate::session::working_copy::WorkingCopy;
+use crate::session::working_copy::found::Presence;
 
 impl Session {
     /// A session that its first commit creates.

@@ -14,7 +14,7 @@ use crate::limits::{
     COOKIE_BYTES_MAX, OTHER_TENANTS_MIN, OTHER_TENANTS_READ_MAX, TENANT_COOKIES_DELETED_MAX,
 };
 use crate::replica::Replica;
-use crate::session::namespace::Namespace;
+use crate::session::repository::namespace::Namespace;
 use crate::session::request::{CookieKind, SentCookies, SetCookie};
 
 /// The cookies that a request has for another tenant than its own.

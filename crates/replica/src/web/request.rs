@@ -30,7 +30,7 @@ use crate::error::{Error, OpenError};
 use crate::limits::SLOW_REQUEST;
 use crate::replica::Replica;
 use crate::session::Session;
-use crate::session::finish_on_drop::FinishOnDrop;
+use crate::session::commit::finish_on_drop::FinishOnDrop;
 use crate::session::request::{
     Carrier, Client, ClientSession, HandlerOutcome, Initiator, Reply, SentCookies, SetCookie,
 };
@@ -553,7 +553,7 @@ fn ack_value(AckReport { got, asked }: AckReport) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::plan::Scope;
+    use crate::session::working_copy::plan::Scope;
 
     #[test]
     fn the_status_decides_what_is_kept() {

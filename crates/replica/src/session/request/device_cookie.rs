@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 use super::spare_cookies::SpareCookies;
 use super::{CookieKind, Reply};
 use crate::config::SameSite;
-use crate::session::refresh_token::linked_refresh_token;
+use crate::session::credentials::refresh_token::linked_refresh_token;
 use crate::session::working_copy::WorkingCopy;
 
 impl SpareCookies<'_> {

@@ -6,11 +6,11 @@ use session::{EndReason, SessionId, SessionKey, Time};
 
 use super::SentCookies;
 use crate::session::Session;
-use crate::session::failure::Failure;
-use crate::session::plan::Scope;
-use crate::session::refresh_cookie::CookieChange;
-use crate::session::refresh_token::RefreshToken;
+use crate::session::credentials::refresh_cookie::CookieChange;
+use crate::session::credentials::refresh_token::RefreshToken;
+use crate::session::repository::failure::Failure;
 use crate::session::repository::{Loaded, Repository};
+use crate::session::working_copy::plan::Scope;
 
 impl SentCookies {
     /// Opens the first live session among the ids. If a session is unavailable, it may still be

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::{Client, SentCookies};
 use crate::session::Session;
-use crate::session::refresh_cookie::CookieChange;
-use crate::session::refresh_token::{RefreshToken, cookie_expiry};
+use crate::session::credentials::refresh_cookie::CookieChange;
+use crate::session::credentials::refresh_token::{RefreshToken, cookie_expiry};
 use crate::session::repository::{Loaded, Repository};
 
 impl Client {

@@ -10,6 +10,7 @@ mod find;
 mod former_cookies;
 mod repeats;
 mod reply;
+mod resume;
 mod spare_cookies;
 
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use session::VersionVector;
 pub(crate) use self::client::{Carrier, Client, CookieKind, Initiator, SentCookies};
 pub(crate) use self::reply::{Reply, SetCookie};
 use crate::session::Session;
-use crate::session::failure::Failure;
-use crate::session::plan::Scope;
-use crate::session::refresh_token::ExchangeStep;
+use crate::session::credentials::refresh_token::ExchangeStep;
 use crate::session::repository::Repository;
+use crate::session::repository::failure::Failure;
+use crate::session::working_copy::plan::Scope;
 
 /// A session, and the request that has opened it.
 pub(crate) struct ClientSession {

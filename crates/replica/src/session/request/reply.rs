@@ -7,9 +7,9 @@ use session::{SessionId, SessionKey};
 
 use super::{Carrier, ClientSession, CookieKind};
 use crate::error::CommitError;
-use crate::session::refresh_cookie::CookieChange;
-use crate::session::refresh_token::RefreshToken;
-use crate::session::time::system_time;
+use crate::session::credentials::refresh_cookie::CookieChange;
+use crate::session::credentials::refresh_token::RefreshToken;
+use crate::session::repository::time::system_time;
 use crate::session::working_copy::{ClientChanges, WorkingCopy};
 
 /// The result of a request for its client.

@@ -15,9 +15,10 @@ use super::client::{FORM_NAME_CHARACTERS, FORMS_MAX};
 use super::{Client, CookieKind, Initiator, Reply, SentCookies};
 use crate::config::SameSite;
 use crate::limits::ROTATION_MS;
+use crate::session::Session;
 use crate::session::repository::Repository;
 use crate::session::working_copy::WorkingCopy;
-use crate::session::{Session, form_key};
+use crate::session::working_copy::form_key;
 
 /// The spare cookies of one request.
 pub(super) struct SpareCookies<'r> {

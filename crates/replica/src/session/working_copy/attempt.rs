@@ -11,10 +11,10 @@ use session::{
 
 use super::{NewSession, WorkingCopy};
 use crate::error::CommitError;
-use crate::session::failure::Failure;
-use crate::session::found::Presence;
-use crate::session::plan::SessionAction;
+use crate::session::repository::failure::Failure;
 use crate::session::repository::worst_report;
+use crate::session::working_copy::found::Presence;
+use crate::session::working_copy::plan::SessionAction;
 
 /// The input of one commit. It is moved out of the working copy, which therefore stays unlocked
 /// while the commit waits for other nodes.

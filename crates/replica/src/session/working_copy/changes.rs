@@ -9,8 +9,8 @@ use session::{SessionId, SessionKey, Time, VersionToken};
 
 use super::WorkingCopy;
 use crate::error::CommitError;
-use crate::session::refresh_cookie::CookieChange;
-use crate::session::refresh_token::RefreshToken;
+use crate::session::credentials::refresh_cookie::CookieChange;
+use crate::session::credentials::refresh_token::RefreshToken;
 
 /// What changes in the client.
 #[derive(Default)]

@@ -9,10 +9,10 @@ use session::{
 
 use super::WorkingCopy;
 use crate::error::CommitError;
-use crate::session::earlier_ids::{self, EarlierId};
-use crate::session::form_key;
-use crate::session::plan::SessionAction;
-use crate::session::time::Lifetime;
+use crate::session::repository::time::Lifetime;
+use crate::session::working_copy::earlier_ids::{self, EarlierId};
+use crate::session::working_copy::form_key;
+use crate::session::working_copy::plan::SessionAction;
 
 /// Maximum size of the attribute that marks a renewed session.
 const RENEWED_BYTES: usize = 64;

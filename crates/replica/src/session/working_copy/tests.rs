@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use session::AttributeValue;
 
 use super::*;
-use crate::session::refresh_cookie::CookieChange;
+use crate::session::credentials::refresh_cookie::CookieChange;
 
 const WRITER: Incarnation = Incarnation(1);
 
