@@ -12,6 +12,7 @@ mod cookie_settings;
 mod cookies;
 mod cross_site;
 mod devices;
+mod double_clicks;
 mod endings;
 mod failed_requests;
 mod full;

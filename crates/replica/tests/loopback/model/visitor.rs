@@ -1,264 +1,24 @@
-//! A model of what users expect from the web layer. Browsers with several tabs take random steps on
-//! three nodes, while responses are lost or late and time passes (promises P3, P5, P12). Other sites
-//! post forms and have links, with `SameSite=Lax` or `Strict`. Pages pass a shared cache, and stay in a
-//! private one. Each user also has a phone. Half of the runs have the default layer, and half `keep_user_across_sites`.
-//!
-//! `PROPTEST_RNG_SEED` chooses other runs, and `PROPTEST_CASES` more of them.
+//! A browser and a phone take steps, and check what their user expects.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use axum::Router;
-use axum::extract::{Path, Request};
+use axum::http::Response;
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
-use axum::http::{Response, StatusCode};
-use axum::middleware::map_request;
-use axum::routing::{any as any_method, get, post};
-use proptest::prelude::*;
-use proptest::sample::select;
-use proptest::test_runner::{Config, RngSeed, TestRunner};
+use replica::Replica;
 use replica::testing::Browser;
-use replica::{
-    AuthUser, Error, LoginSession, Replica, SameOriginLayer, Session, SessionLayer, SignIn,
-};
 
-use crate::cluster::{Cluster, Members};
+use super::step::{DAY, Delivery, HOUR, MINUTE, PhoneStep, Step, TABS};
 use crate::support::{
-    BrowserExt as _, COUNT, CROSS_SITE, HEADER, MONTH, Phone, SAME_ORIGIN, THEME, advance_clocks,
-    follow_strict_link, log_out_on_old_node, request, set_cookies, streamed, user_of,
+    BrowserExt as _, CROSS_SITE, Phone, SAME_ORIGIN, follow_strict_link, log_out_on_old_node,
+    request, set_cookies,
 };
-
-const BROWSERS: usize = 12;
-const STEPS: usize = 500;
-const TABS: usize = 2;
-
-/// The last digits of the users whose "stay signed in" is rolling.
-const ROLLING_USERS: [char; 4] = ['2', '4', '6', '8'];
-
-const MINUTE: u64 = 60;
-const HOUR: u64 = 60 * MINUTE;
-const DAY: u64 = 24 * HOUR;
-
-/// Seconds: past the grace of a refresh token, past that of a replaced id, within and past the idle
-/// timeout, past the absolute timeout, and past the end of a refresh token.
-const WAITS: [u64; 7] = [31, 61, 20 * MINUTE, HOUR, HOUR, 25 * HOUR, 31 * DAY];
 
 const SAME_ORIGIN_BY_HOST: [(&str, &str); 2] = [("host", "shop"), ("origin", "https://shop")];
 
-const FAILURES: [u16; 5] = [401, 408, 422, 500, 503];
-
-/// What becomes of a response.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Delivery {
-    AtOnce,
-    Late,
-    Never,
-}
-
-#[derive(Clone, Debug)]
-enum Step {
-    OpenForm {
-        tab: usize,
-    },
-    SendForm {
-        tab: usize,
-    },
-    SendForgedLogout,
-    /// Loads a page that shows the user.
-    Look(Delivery),
-    SignIn {
-        tab: usize,
-        remember: bool,
-        clicks: usize,
-        delivery: Delivery,
-    },
-    /// Two tabs sign in at once, on different nodes. The responses arrive in either order.
-    SignInTwice {
-        remember: bool,
-        is_reversed: bool,
-    },
-    /// An identity provider posts to a handler that signs in, or that stores its result and renews.
-    Callback {
-        signs_in: bool,
-    },
-    /// Another tab renews the session while a logout is on its way. The logout's response is lost.
-    SlowLogout {
-        renewals: usize,
-    },
-    Phone(PhoneStep),
-    FailToSignIn {
-        status: u16,
-    },
-    Renew(Delivery),
-    /// Two tabs renew at once, on different nodes. The responses arrive in either order.
-    RenewTwice {
-        is_reversed: bool,
-    },
-    /// A request for a user's page leaves the browser just before a renewal.
-    LookDuringRenewal,
-    /// Another site posts a login to a route without a `SameOriginLayer`.
-    ForgedLogin,
-    SignOut {
-        tab: usize,
-        flash: bool,
-        status: u16,
-        delivery: Delivery,
-    },
-    /// Loads a page whose body is the first to ask for the user.
-    LookAtStream,
-    /// Shows the last page of the user again, from the browser's cache if that has it.
-    Back,
-    /// A payment page posts back to a page with a form, which the user then sends.
-    CrossSitePost,
-    CrossSiteLogout,
-    /// The same on a node of the last release.
-    OldNodeLogout {
-        flash: bool,
-    },
-    /// A link in a mail leads to a page that stores a code, which the next page needs.
-    MailLink,
-    /// A new browser opens the login page in all tabs at once, and signs in beside writing fetches.
-    FirstVisit {
-        tab: usize,
-        fetches: usize,
-    },
-    /// A request for a form, which left the browser before its last sign-in.
-    SlowRequest,
-    /// The late responses arrive, the last one first.
-    Deliver,
-    CloseBrowser,
-    /// For all browsers.
-    Wait {
-        seconds: u64,
-    },
-}
-
-#[derive(Clone, Copy, Debug)]
-enum PhoneStep {
-    SignIn { remember: bool },
-    Look,
-    Renew,
-    SignOut,
-}
-
-const PHONE_STEPS: [PhoneStep; 6] = [
-    PhoneStep::SignIn { remember: false },
-    PhoneStep::SignIn { remember: true },
-    PhoneStep::Look,
-    PhoneStep::Look,
-    PhoneStep::Renew,
-    PhoneStep::SignOut,
-];
-
-fn step() -> impl Strategy<Value = Step> {
-    use Delivery::{AtOnce, Late, Never};
-    let delivery = || select(&[AtOnce, AtOnce, AtOnce, Late, Never][..]);
-    let status = prop_oneof![Just(200), select(&FAILURES[..])];
-    prop_oneof![
-        6 => (0..TABS).prop_map(|tab| Step::OpenForm { tab }),
-        4 => (0..TABS).prop_map(|tab| Step::SendForm { tab }),
-        2 => Just(Step::SendForgedLogout),
-        4 => delivery().prop_map(Step::Look),
-        5 => (0..TABS, any::<bool>(), 1..3usize, delivery()).prop_map(
-            |(tab, remember, clicks, delivery)| Step::SignIn { tab, remember, clicks, delivery }
-        ),
-        2 => any::<(bool, bool)>()
-            .prop_map(|(remember, is_reversed)| Step::SignInTwice { remember, is_reversed }),
-        2 => any::<bool>().prop_map(|signs_in| Step::Callback { signs_in }),
-        2 => (1..4usize).prop_map(|renewals| Step::SlowLogout { renewals }),
-        4 => select(&PHONE_STEPS[..]).prop_map(Step::Phone),
-        1 => select(&FAILURES[..]).prop_map(|status| Step::FailToSignIn { status }),
-        4 => delivery().prop_map(Step::Renew),
-        2 => any::<bool>().prop_map(|is_reversed| Step::RenewTwice { is_reversed }),
-        // It takes a second.
-        1 => select(&[true, false, false, false][..]).prop_map(|looks| match looks {
-            true => Step::LookDuringRenewal,
-            false => Step::ForgedLogin,
-        }),
-        3 => (0..TABS, any::<bool>(), status, delivery()).prop_map(
-            |(tab, flash, status, delivery)| Step::SignOut { tab, flash, status, delivery }
-        ),
-        2 => Just(Step::LookAtStream),
-        2 => Just(Step::Back),
-        2 => Just(Step::CrossSitePost),
-        1 => Just(Step::CrossSiteLogout),
-        1 => any::<bool>().prop_map(|flash| Step::OldNodeLogout { flash }),
-        2 => Just(Step::MailLink),
-        1 => (0..TABS, 0..3usize).prop_map(|(tab, fetches)| Step::FirstVisit { tab, fetches }),
-        2 => Just(Step::SlowRequest),
-        3 => Just(Step::Deliver),
-        1 => Just(Step::CloseBrowser),
-        // Sessions get old without expiring.
-        1 => Just(Step::Wait { seconds: 61 }),
-        1 => select(&WAITS[..]).prop_map(|seconds| Step::Wait { seconds }),
-    ]
-}
-
-fn layer(node: &Replica, keeps_user: bool) -> SessionLayer {
-    let layer = SessionLayer::new(node).session_header_or_cookies(HEADER);
-    if keeps_user { layer.keep_user_across_sites() } else { layer }
-}
-
-fn app(sessions: SessionLayer) -> Router {
-    type Form = Path<(String, String, bool, u16)>;
-    let status = |code| Ok::<_, Error>(StatusCode::from_u16(code).unwrap());
-    let login = async move |LoginSession(session), Path((csrf, user, remember, code)): Form| {
-        session.check_csrf(&csrf)?;
-        let options = match remember {
-            true if user.ends_with(ROLLING_USERS) => SignIn::new().remember_rolling(MONTH),
-            true => SignIn::new().remember(MONTH),
-            false => SignIn::new(),
-        };
-        session.sign_in_with(&user, options)?;
-        status(code)
-    };
-    let logout = async move |LoginSession(session), Path((csrf, _, flash, code)): Form| {
-        session.check_csrf(&csrf)?;
-        session.sign_out();
-        if flash {
-            session.set(THEME, "You are signed out")?;
-        }
-        status(code)
-    };
-    let form = async |session: Session| session.add(COUNT, 1).map(|_| session.csrf_token());
-    let send = async |session: Session, Path(csrf): Path<String>| session.check_csrf(&csrf);
-    let link = async |session: Session, Path(code): Path<String>| session.set(THEME, code);
-    let code = async |session: Session| session.get(THEME).map(Option::unwrap_or_default);
-    let plain_login = async |LoginSession(session),
-                             Path((user, remember)): Path<(String, bool)>| {
-        let options = if remember { SignIn::new().remember(MONTH) } else { SignIn::new() };
-        session.sign_in_with(&user, options)
-    };
-    let result = async |session: Session, Path(code): Path<String>| {
-        session.renew();
-        session.set(THEME, code)
-    };
-    Router::new()
-        .route("/plain-login/{user}/{remember}", any_method(plain_login))
-        .route("/plain-logout", get(async |LoginSession(session)| session.sign_out()))
-        .route("/result/{code}", post(result))
-        .route("/link/{code}", get(link))
-        .route("/code", get(code))
-        .route("/form", get(form).post(form))
-        .route("/single-logout", post(async |session: Session| session.sign_out()))
-        .route("/stream", get(async |request: Request| streamed(request, user_of)))
-        .route("/send/{csrf}", get(send))
-        .route("/login/{csrf}/{user}/{remember}/{status}", get(login))
-        .route("/logout/{csrf}/{user}/{flash}/{status}", get(logout))
-        .route("/renew", get(async |session: Session| session.renew()))
-        .route("/user", get(async |session: Session| user_of(&session)))
-        .route("/account", get(async |AuthUser(user): AuthUser| user.to_string()))
-        .layer(SameOriginLayer::new().trust_if(|_| true))
-        .route("/unguarded-login", post(async |session: Session| session.sign_in("eve")))
-        .layer(sessions)
-}
-
-/// The application inside a second layer, whose middleware asks for the session too.
-fn nested_app(sessions: SessionLayer) -> Router {
-    let middleware = map_request(async |_: LoginSession, request: Request| request);
-    let callbacks = SameOriginLayer::new().trust_if(|origin| origin == "null");
-    app(sessions.clone()).layer(middleware).layer(callbacks).layer(sessions)
-}
+/// The copy of a proxy for all visitors. Like many, it ignores `Vary`.
+type SharedCopy = Rc<RefCell<Option<Response<String>>>>;
 
 #[derive(Clone, Default)]
 struct Tab {
@@ -290,7 +50,7 @@ impl SignedIn {
 
 /// A browser, and what its user expects.
 #[derive(Default)]
-struct Visitor {
+pub(super) struct Visitor {
     name: String,
     is_strict: bool,
     /// True with `keep_user_across_sites`.
@@ -308,11 +68,10 @@ struct Visitor {
     has_missed_cookies: bool,
     /// True if the browser has stored a page that shows the user.
     has_private_copy: bool,
-    /// The copy of a proxy for all visitors. Like many, it ignores `Vary`.
-    shared_copy: Rc<RefCell<Option<Response<String>>>>,
+    shared_copy: SharedCopy,
     phone: Phone,
     on_phone: Option<SignedIn>,
-    history: Vec<String>,
+    pub(super) history: Vec<String>,
 }
 
 type Checked = Result<(), &'static str>;
@@ -322,7 +81,16 @@ fn ensure(holds: bool, otherwise: &'static str) -> Checked {
 }
 
 impl Visitor {
-    async fn take(&mut self, step: &Step, node: &Replica, apps: [&Router; 2]) -> Checked {
+    pub(super) fn new(name: String, is_strict: bool, keeps_user: bool, proxy: &SharedCopy) -> Self {
+        Self { name, is_strict, keeps_user, shared_copy: Rc::clone(proxy), ..Self::default() }
+    }
+
+    pub(super) async fn take(
+        &mut self,
+        step: &Step,
+        node: &Replica,
+        apps: [&Router; 2],
+    ) -> Checked {
         let [app, _] = apps;
         self.history.push(format!("{step:?}"));
         match *step {
@@ -749,69 +517,4 @@ fn sets_secret(answer: &Response<String>) -> bool {
 
 fn forbids(answer: &Response<String>, directive: &str) -> bool {
     answer.headers().get(CACHE_CONTROL).is_some_and(|it| it.to_str().unwrap().contains(directive))
-}
-
-/// Returns the history of each visitor who was let down.
-async fn run(same_site: &str, keeps_user: bool, steps: Vec<(usize, usize, Step)>) -> Vec<String> {
-    let settings = format!("session.cookie = {{ host_prefix = false, same_site = '{same_site}' }}");
-    let cluster = Cluster::in_step(Members::Fixed, 3, &settings).await;
-    let nodes = [1, 2, 3].map(|number| cluster.node(number).clone());
-    let [first, second, third] = nodes.each_ref().map(|node| layer(node, keeps_user));
-    let apps = [app(first), app(second), nested_app(third)];
-    let proxy = Rc::default();
-    let visitor = |number| {
-        Some(Visitor {
-            name: format!("user{number}"),
-            is_strict: same_site == "strict",
-            keeps_user,
-            shared_copy: Rc::clone(&proxy),
-            ..Visitor::default()
-        })
-    };
-    let mut visitors: Vec<Option<Visitor>> = (0..BROWSERS).map(visitor).collect();
-    let last = [Step::Deliver, Step::Look(Delivery::AtOnce)];
-    let last = (0..BROWSERS).flat_map(|number| last.clone().map(|step| (number, 0, step)));
-    let mut failures = Vec::new();
-    for (number, node, step) in steps.into_iter().chain(last) {
-        let mut concerned = number..number + 1;
-        if let Step::Wait { seconds } = step {
-            advance_clocks(&nodes, seconds).await;
-            concerned = 0..BROWSERS;
-        }
-        for place in &mut visitors[concerned] {
-            let Some(visitor) = place else { continue };
-            let two_apps = [&apps[node], &apps[(node + 1) % apps.len()]];
-            if let Err(fault) = visitor.take(&step, &nodes[node], two_apps).await {
-                failures.push(format!("FAULT: {fault}\n{}", visitor.history.join("\n")));
-                *place = None;
-            }
-        }
-    }
-    failures
-}
-
-#[test]
-fn a_logout_holds_and_a_login_works_whatever_browsers_do() {
-    let mut config = Config { max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
-    if std::env::var_os("PROPTEST_CASES").is_none() {
-        config.cases = 12;
-    }
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
-    println!("seed: {:?}", config.rng_seed);
-    let steps = prop::collection::vec((0..BROWSERS, 0..3usize, step()), STEPS);
-    let runs = (select(&["lax", "strict"][..]), any::<bool>(), steps);
-    let outcome = TestRunner::new(config).run(&runs, |(same_site, keeps_user, steps)| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let failures = runtime.block_on(run(same_site, keeps_user, steps));
-        let setup = format!("SameSite={same_site}, keeps the user: {keeps_user}");
-        prop_assert!(failures.is_empty(), "{}\n{}", setup, failures.join("\n\n"));
-        Ok(())
-    });
-    // The histories say more than the steps of all browsers.
-    if let Err(proptest::test_runner::TestError::Fail(histories, _)) = &outcome {
-        panic!("{histories}");
-    }
-    outcome.unwrap();
 }

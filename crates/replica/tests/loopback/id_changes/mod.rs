@@ -1,6 +1,8 @@
 //! Every call that changes the id: beside each other call, with a condition, and with a limit of
 //! devices (promises P4, P5, P12).
 
+mod first_owner;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,15 +11,14 @@ use axum::http::{Response, StatusCode};
 use futures_util::future::join_all;
 use replica::testing::Browser;
 use replica::{
-    Attributes, CommitError, EditError, Error, LoginSession, Register, Replica, Session, SessionId,
-    SignIn,
+    Attributes, CommitError, EditError, Error, LoginSession, Register, Replica, Session, SignIn,
 };
 use tokio::sync::Barrier;
 
-use crate::cluster::{Cluster, Members};
+use crate::cluster::Cluster;
 use crate::support::{
-    BrowserExt as _, ID, MONTH, SAME_ORIGIN, THEME, app, in_time, page, reopen, request,
-    set_cookies, signed_in, until_user_has, visited,
+    BrowserExt as _, ID, MONTH, THEME, app, page, reopen, set_cookies, signed_in, until_user_has,
+    visited,
 };
 
 const CHALLENGE: Register<Option<u32>> = Register::new("challenge");
@@ -354,215 +355,6 @@ async fn a_renewal_of_an_ended_session_displaces_no_device() {
     displaced.renew();
     assert!(matches!(displaced.save().await, Err(Error::Commit(CommitError::Gone(_)))));
     assert!(reopen(&node, &other_device).await.is_signed_in());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewals_outlast_the_crash_of_their_first_owner() {
-    let mut cluster = Cluster::start().await;
-    let mut browsers = Vec::new();
-    // A third of them has the crashed node as its first owner.
-    for user in 0..24 {
-        browsers.push(visited(cluster.app(1), &format!("/login?user={user}")).await);
-    }
-    cluster.settled().await;
-    cluster.crash(3);
-    let renew = async |(user, mut browser): (usize, Browser)| {
-        browser.ok(cluster.app(1), "/renew").await;
-        assert_eq!(browser.ok(cluster.app(2), "/whoami").await, user.to_string());
-    };
-    join_all(browsers.into_iter().enumerate().map(renew)).await;
-}
-
-/// Returns as soon as this node has learned of the end. On one thread, its acknowledgement has not
-/// yet arrived anywhere.
-async fn until_ended_on(node: &Replica, id: &SessionId) {
-    let ended = async {
-        while node.holds(id) {
-            tokio::task::yield_now().await;
-        }
-    };
-    in_time("the session ends", ended).await;
-}
-
-/// The number of the only node that does not forward a conditional edit.
-async fn first_owner(cluster: &Cluster, session: &Session) -> usize {
-    for number in 1..=3 {
-        let forwarded = cluster.counted("forwarded");
-        let copy = reopen(cluster.node(number), session).await;
-        copy.update_if(THEME, |_| number.to_string()).unwrap();
-        copy.save().await.unwrap();
-        cluster.settled().await;
-        if cluster.counted("forwarded") == forwarded {
-            return number;
-        }
-    }
-    panic!("all nodes forward");
-}
-
-// Tests rule login-rotates-id (D2).
-#[tokio::test]
-async fn a_new_id_outlasts_a_first_owner_that_ends_the_old_one_and_crashes() {
-    let survives = async |call: Call, has_condition: bool| {
-        let mut cluster = Cluster::in_step(Members::Fixed, 3, "").await;
-        let old = signed_in(cluster.node(1), "ada").await;
-        cluster.settled().await;
-        let first = first_owner(&cluster, &old).await;
-        let other = first % 3 + 1;
-        let change = page(cluster.node(other), async move |session: Session| {
-            if has_condition {
-                session.update_if(CHALLENGE, |_| None).unwrap();
-            }
-            call.make(&session, "ada");
-        });
-        let mut browser = Browser::with_session(&old);
-        let answer = browser.spawn(&change, "/");
-        until_ended_on(cluster.node(other), &old.id().unwrap()).await;
-        cluster.crash(first);
-        let answer = answer.await.unwrap();
-        assert_eq!(answer.status(), 200, "{call:?}, {has_condition}: {}", answer.body());
-        browser.store_cookies(&answer);
-        for app in cluster.apps() {
-            assert_eq!(browser.ok(app, "/whoami").await, "ada");
-            assert_eq!(Browser::with_session(&old).ok(app, "/whoami").await, "nobody");
-        }
-    };
-    for (call, has_condition) in [(Call::Renew, false), (Call::Renew, true), (Call::SignIn, true)] {
-        survives(call, has_condition).await;
-    }
-}
-
-/// The loser fails while the winner still waits for acknowledgements.
-#[tokio::test]
-async fn the_sign_out_of_a_loser_does_not_fail_the_winner() {
-    let cluster = Cluster::in_step(Members::Fixed, 3, "").await;
-    let old = signed_in(cluster.node(1), "ada").await;
-    cluster.settled().await;
-    let node = cluster.node(first_owner(&cluster, &old).await);
-    let (winner, loser) = (reopen(node, &old).await, reopen(node, &old).await);
-    for session in [&winner, &loser] {
-        session.update_if(CHALLENGE, |_| None).unwrap();
-        Call::SignOutAndIn.make(session, "ada");
-    }
-    let loses = async {
-        until_ended_on(node, &old.id().unwrap()).await;
-        loser.save().await.unwrap_err();
-        // As the layer does after a failure.
-        loser.save().await
-    };
-    let (won, _) = tokio::join!(winner.save(), loses);
-    won.unwrap();
-    assert!(reopen(node, &winner).await.is_signed_in());
-}
-
-// Tests rule login-rotates-id (D2).
-#[tokio::test]
-async fn a_login_on_a_node_without_a_copy_stays_valid_beside_a_later_one() {
-    let settings = "replication = { mode = 'primary-backup', backups = 1 }";
-    let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
-    for call in [Call::SignIn, Call::SignInAndStay] {
-        let user = format!("{call:?}");
-        let mut browser = browser_after(cluster.node(1), Call::SignIn, &user).await;
-        let old: SessionId = browser.cookies[ID].parse().unwrap();
-        let (owners, others): (Vec<_>, Vec<_>) = cluster.nodes().partition(|it| it.holds(&old));
-        let (name, owner) = (user.clone(), owners[0].clone());
-        let later = page(owners[0], async move |session: Session| {
-            until_ended_on(&owner, &session.id().unwrap()).await;
-            call.make(&session, &name);
-        });
-        let later = browser.spawn(&later, "/");
-        let name = user.clone();
-        let earlier = page(others[0], async move |session: Session| call.make(&session, &name));
-        browser.ok(&earlier, "/").await;
-        let later = later.await.unwrap();
-        assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
-        assert!(sets_id(&later), "{later:?}");
-        browser.store_cookies(&later);
-        assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
-        until_user_has(owners[0], &user, 1).await;
-    }
-}
-
-/// Sends a login of ada from a real browser.
-async fn click(browser: &Browser, app: &Router, path: &str) -> Browser {
-    let mut browser = browser.clone();
-    browser.send(app, request("GET", path, &[SAME_ORIGIN])).await;
-    browser
-}
-
-async fn are_signed_in<const N: usize>(app: &Router, browsers: [&Browser; N]) -> [bool; N] {
-    let ask = async |browser: &Browser| browser.clone().ok(app, "/whoami").await == "ada";
-    join_all(browsers.map(ask)).await.try_into().unwrap()
-}
-
-// Tests rule session-limit (D9).
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_double_click_without_a_live_session_displaces_no_other_device() {
-    for at_max in ["end-oldest", "refuse"] {
-        let settings = format!("session = {{ max_per_user = 2, at_max = '{at_max}' }}");
-        let cluster = Cluster::start_with(&settings).await;
-        let [one, two, three] = [1, 2, 3].map(|number| cluster.app(number));
-        let signed_out = visited(one, "/login?user=ada").await;
-        signed_out.clone().ok(one, "/logout").await;
-        for browser in [Browser::default(), signed_out] {
-            for (path, is_parallel) in
-                [("/login?user=ada", false), ("/login?user=ada", true), ("/remember", false)]
-            {
-                let mut phone = click(&Browser::default(), one, path).await;
-                phone.ok(one, "/incr").await;
-                cluster.settled().await;
-                let first = click(&browser, two, path);
-                let second = click(&browser, three, path);
-                let (first, second) = if is_parallel {
-                    tokio::join!(first, second)
-                } else {
-                    (first.await, second.await)
-                };
-                let found = are_signed_in(one, [&phone, &first, &second]).await;
-                let is_reversed = is_parallel && found == [true, true, false];
-                assert!(found == [true, false, true] || is_reversed, "{at_max} {path}: {found:?}");
-                until_user_has(cluster.node(1), "ada", 2).await;
-                cluster.node(1).end_all("ada").await.unwrap();
-            }
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_session_with_a_write_or_from_a_program_is_no_first_click() {
-    let limit = "session = { max_per_user = 1, at_max = 'refuse' }";
-    for (first_is_program, writes, second_is_program) in
-        [(false, true, false), (true, false, false), (false, false, true)]
-    {
-        let node = Replica::local_with(limit).await.unwrap();
-        let app = app(&node);
-        let log_in = async |is_program: bool| {
-            let mut browser = Browser::default();
-            let headers: &[_] = if is_program { &[] } else { &[SAME_ORIGIN, FIREFOX] };
-            let answer = browser.send(&app, request("GET", "/login?user=ada", headers)).await;
-            (browser, answer.status())
-        };
-        let (mut first, _) = log_in(first_is_program).await;
-        if writes {
-            first.ok(&app, "/incr").await;
-        }
-        node.advance_clock(Duration::from_secs(1));
-        assert_eq!(log_in(second_is_program).await.1, StatusCode::CONFLICT);
-        assert_eq!(first.ok(&app, "/whoami").await, "ada");
-    }
-}
-
-const FIREFOX: (&str, &str) = ("user-agent", "Mozilla/5.0 (X11; Linux x86_64) Firefox/140.0");
-
-/// Logins that are further apart are devices of their own.
-#[tokio::test]
-async fn bound_double_click_ms() {
-    let node = Replica::local_with("session.max_per_user = 2").await.unwrap();
-    let (app, new) = (app(&node), Browser::default());
-    let oldest = visited(&app, "/login?user=ada").await;
-    let first = click(&new, &app, "/login?user=ada").await;
-    node.advance_clock(Duration::from_secs(3));
-    let second = click(&new, &app, "/login?user=ada").await;
-    assert_eq!(are_signed_in(&app, [&oldest, &first, &second]).await, [false, true, true]);
 }
 
 #[tokio::test]
