@@ -6,7 +6,7 @@ pub const PREFIX: &str = "replica.";
 
 /// The names that an application cannot write, because it may take names from its visitors. The
 /// others matter only in what it cannot open as a session, or belong to `replica-stores`.
-pub const READ_ONLY: [&str; 15] = [
+pub const READ_ONLY: [&str; 16] = [
     LABEL,
     NAMESPACE,
     EXAMPLE,
@@ -15,6 +15,7 @@ pub const READ_ONLY: [&str; 15] = [
     MADE_FROM,
     DEVICE,
     EARLIER_IDS,
+    RENEWAL_CHECK,
     BROWSER,
     SIGNED_IN,
     PERSISTENT,
@@ -51,6 +52,9 @@ pub const DEVICE: &str = "replica.device";
 /// In a renewal, the sessions before the one that it was made from, if they were replaced in the
 /// minute before: each key, then that time in eight bytes, big-endian.
 pub const EARLIER_IDS: &str = "replica.earlier-ids";
+
+/// The second write of a renewal, which an owner refuses if the device has ended. It is empty.
+pub const RENEWAL_CHECK: &str = "replica.check";
 
 /// Marks the session of a browser's sign-in that was made from nothing. Only a limit of devices needs
 /// it.

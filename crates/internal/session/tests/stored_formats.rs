@@ -16,6 +16,7 @@ fn the_names_of_stored_attributes_never_change() {
         (reserved::MADE_FROM, "replica.made-from"),
         (reserved::DEVICE, "replica.device"),
         (reserved::EARLIER_IDS, "replica.earlier-ids"),
+        (reserved::RENEWAL_CHECK, "replica.check"),
         (reserved::BROWSER, "replica.browser"),
         (reserved::SIGNED_IN, "replica.signed-in"),
         (reserved::PERSISTENT, "replica.persistent"),

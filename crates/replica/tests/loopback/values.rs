@@ -111,7 +111,7 @@ async fn a_type_that_reads_null_as_nan_may_store_it() {
 async fn the_names_that_the_library_interprets_are_reserved() {
     let session = new_session().await;
     for name in
-        "device earlier-ids label made-from namespace overflow persistent refresh-token renewed started-by".split(' ')
+        "check device earlier-ids label made-from namespace overflow persistent refresh-token renewed started-by".split(' ')
     {
         let name = format!("replica.{name}");
         let register = Register::<bool>::named(&name).unwrap();

@@ -3,9 +3,10 @@
 
 use std::pin::pin;
 
+use futures_util::future::join;
 use protocol::limits::EDITS_MAX;
-use protocol::{AckReport, CommitReceipt};
-use session::reserved::ENDED_BY;
+use protocol::{Ack, AckReport, CommitReceipt};
+use session::reserved::{ENDED_BY, RENEWAL_CHECK};
 use session::{
     AttributeName, Edit, EditError, EndReason, SessionHeader, SessionId, SessionKey, Tombstone,
     UserName, VersionVector,
@@ -104,7 +105,12 @@ impl Repository {
         let replaced_device =
             lost_device.or_else(|| new.old.as_ref()?.device).or(new.withheld_device);
 
-        let (header, mut receipt) = self.store_new_session(key, new, replaced_device).await?;
+        let stored = self.store_new_session(key, new, replaced_device).await;
+        if let (Err(Failure { error: CommitError::Gone(_), .. }), Some(old)) = (&stored, &new.old) {
+            // A sign-in may have ended the device, and used up what a condition names.
+            self.check_old_session(old).await?;
+        }
+        let (header, mut receipt) = stored?;
 
         for device in [lost_device, new.withheld_device].into_iter().flatten() {
             let ended = self.end(device, VersionVector::new(), EndReason::Rotated).await;
@@ -113,7 +119,7 @@ impl Repository {
             }
         }
         if let Some(old) = &new.old {
-            match self.take_place_of(old, new, key).await {
+            match self.take_place_of(old, new, key, &receipt.version).await {
                 Ok(report) => receipt.report = worst_report(receipt.report, report),
                 Err(failure) => {
                     // The old session may have ended by a logout, which its copy must not outlive.
@@ -236,10 +242,17 @@ impl Repository {
         old: &OldSession,
         new: &NewSession,
         own: SessionKey,
+        own_version: &VersionVector,
     ) -> Result<AckReport, Failure> {
-        if let Some(report) = self.end_old_session(old, new, own).await? {
-            // Another owner may have ended its own copy for a sign-in, and the device with it.
-            if new.step == SessionAction::Renew && self.has_ended_here(own).await {
+        // Another owner may end its own copy for a sign-in, and the device with it. The id of a
+        // renewal is then invalid, and must not replace that of the sign-in in the browser. Parallel
+        // requests that end other sessions end each other's too, and one of them must still succeed.
+        let is_exposed =
+            new.step == SessionAction::Renew && old.device.is_some() && !new.ends_others;
+        let check = async { is_exposed && self.is_refused_by_owner(own, own_version).await };
+        let (ended, is_refused) = join(self.end_old_session(old, new, own), check).await;
+        if let Some(report) = ended? {
+            if is_refused || (is_exposed && self.has_ended_here(own).await) {
                 return Err(CommitError::Gone(None).into());
             }
             return Ok(report);
@@ -263,6 +276,16 @@ impl Repository {
             Ok(Loaded::NotFound) | Err(_) => CommitError::Gone(None),
         };
         Err(error.into())
+    }
+
+    /// True if an owner has ended the session `key`. The write that asks has a condition, so it
+    /// follows the end of the old session through the first owner, within the same round trips.
+    async fn is_refused_by_owner(&self, key: SessionKey, version: &VersionVector) -> bool {
+        let name = AttributeName::from_static(RENEWAL_CHECK);
+        let edit = Edit::CompareAndSet { name, value: Vec::new().into(), expected: None };
+        let written = self.write(key, version.clone(), vec![edit], Ack::All);
+        let answer = tokio::time::timeout(FIRST_OWNER_WAIT, written).await;
+        matches!(answer, Ok(Err(Failure { error: CommitError::Gone(_), .. })))
     }
 
     /// Only a sign-in ends the device as rotated. The renewal of a guest counts as one.

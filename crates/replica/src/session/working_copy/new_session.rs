@@ -1,7 +1,7 @@
 //! All that a login needs from the working copy, read at one moment.
 
 use protocol::Ack;
-use session::reserved::{BROWSER, DEVICE, EARLIER_IDS, EXAMPLE, MADE_FROM, RENEWED};
+use session::reserved::{BROWSER, DEVICE, EARLIER_IDS, EXAMPLE, MADE_FROM, RENEWAL_CHECK, RENEWED};
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Edit, EditError, EndReason, SessionId, SessionKey,
     Time, UserName, VersionToken, VersionVector,
@@ -25,7 +25,7 @@ const MADE_FROM_BYTES: usize = 80;
 const DEVICE_BYTES: usize = 64;
 
 /// The registers that describe one session, and do not pass to the next.
-const MARKS: [&str; 6] = [RENEWED, MADE_FROM, DEVICE, EARLIER_IDS, BROWSER, EXAMPLE];
+const MARKS: [&str; 7] = [RENEWED, RENEWAL_CHECK, MADE_FROM, DEVICE, EARLIER_IDS, BROWSER, EXAMPLE];
 
 /// A session that is to be created.
 pub(crate) struct NewSession {
@@ -61,6 +61,8 @@ pub(crate) struct NewSession {
     pub(crate) replaced_keys: Vec<SessionKey>,
     /// True if its id would overwrite the id that a parallel sign-in gives the client.
     pub(crate) would_displace_login: bool,
+    /// True if the other sessions of its user end.
+    pub(crate) ends_others: bool,
 }
 
 /// A session that is to be replaced.
@@ -139,6 +141,7 @@ impl WorkingCopy {
             withheld_device: self.replaced_device(),
             replaced_keys: self.replaced_keys().into_iter().chain(self.replaced_device()).collect(),
             would_displace_login: self.is_just_replaced(),
+            ends_others: self.plan.end_others_of.is_some(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use replica::testing::Browser;
-use replica::{Replica, Session, SessionId};
+use replica::{Ack, CommitError, EditError, Error, Replica, Session, SessionId};
 
 use super::{CHALLENGE, Call, browser_after, sets_id};
 use crate::cluster::{Cluster, Members};
@@ -134,4 +134,50 @@ async fn a_login_on_a_node_without_a_copy_stays_valid_beside_a_later_one() {
         assert_eq!(browser.ok(cluster.app(1), "/whoami").await, user);
         until_user_has(owners[0], &user, 1).await;
     }
+}
+
+/// The first owner ends the session for the renewal, and the other owner for the login.
+// Tests rule login-rotates-id (D2).
+#[tokio::test]
+async fn a_renewal_that_crosses_a_login_hands_out_no_id() {
+    let settings = "replication = { mode = 'primary-backup', backups = 1, ack = 'local' }";
+    let cluster = Cluster::in_step(Members::Agreed, 3, settings).await;
+    let old = signed_in(cluster.node(1), "ada").await;
+    cluster.settled().await;
+    let id = old.id().unwrap();
+    let first = cluster.node(first_owner(&cluster, &old).await);
+    let others = cluster.nodes().filter(|node| node.name() != first.name());
+    let (second, without_copy): (Vec<_>, Vec<_>) = others.partition(|node| node.holds(&id));
+    let (renewal, login) = (reopen(without_copy[0], &old).await, reopen(second[0], &old).await);
+    renewal.renew();
+    login.sign_in("ada").unwrap();
+    let crosses = async {
+        until_ended_on(first, &id).await;
+        login.save().await
+    };
+    let (renewed, signed_in) = tokio::join!(renewal.save(), crosses);
+    signed_in.unwrap();
+    assert!(matches!(renewed, Err(Error::Commit(CommitError::Gone(_)))), "{renewed:?}");
+    assert!(reopen(first, &login).await.is_signed_in());
+    until_user_has(first, "ada", 1).await;
+}
+
+/// The login ends the device while the new session of the renewal waits for its acknowledgement.
+#[tokio::test]
+async fn a_renewal_that_loses_its_challenge_to_a_login_learns_of_the_change() {
+    let cluster = Cluster::in_step(Members::Fixed, 3, "").await;
+    let old = signed_in(cluster.node(1), "ada").await;
+    cluster.settled().await;
+    let node = cluster.node(first_owner(&cluster, &old).await);
+    let (renewal, login) = (reopen(node, &old).await, reopen(node, &old).await);
+    for (session, call) in [(&renewal, Call::Renew), (&login, Call::SignIn)] {
+        session.update_if(CHALLENGE, |_| None).unwrap();
+        call.make(session, "ada");
+    }
+    renewal.set_ack_level(Ack::All);
+    login.set_ack_level(Ack::Local);
+    let (renewed, signed_in) = tokio::join!(biased; renewal.save(), login.save());
+    signed_in.unwrap();
+    let error = renewed.unwrap_err();
+    assert!(matches!(error, Error::Commit(CommitError::Refused(EditError::Changed(_)))), "{error}");
 }

@@ -175,9 +175,16 @@ async fn of_parallel_requests_with_one_challenge_exactly_one_wins() {
                 .await;
                 let (won, lost): (Vec<_>, Vec<_>) =
                     answers.iter().partition(|answer| answer.status() == 200);
-                assert_eq!(won.len(), 1, "{user}: {answers:?}");
-                // What a loser ends, it ends in spite of its failure.
-                let ends_others = start == Call::SignIn && call.ends_others();
+                // What a loser ends, it ends in spite of its failure. A guest ends nothing, and keeps
+                // its id.
+                let ends_others = call.ends_others();
+                if won.is_empty() && ends_others && start == Call::SignIn {
+                    // A loser has signed the winner out before its response.
+                    assert!(lost.iter().any(|it| it.status() == 410), "{user}: {answers:?}");
+                    until_user_has(cluster.node(1), &user, 0).await;
+                } else {
+                    assert_eq!(won.len(), 1, "{user}: {answers:?}");
+                }
                 for answer in lost {
                     // A request that keeps the id finds its session ended.
                     let may_be_gone = rival == Call::Nothing || ends_others;
@@ -325,11 +332,15 @@ async fn stays_one_device(cluster: &Cluster, numbers: [usize; 3], start: Call, c
         && !calls[1].signs_in()
         && [0, 2].iter().any(|number| answers[*number].status() == 410);
     let may_be_signed_out = ends_others || calls.contains(&Call::SignOut) || is_only_sign_out;
-    // Whichever login's cookie the browser keeps is valid. A login replaces a renewal beside it.
-    let has_new_login =
-        |(call, answer): &(&Call, &Response<String>)| call.signs_in() && sets_id(answer);
-    let logins = calls.iter().zip(&answers).filter(has_new_login).count();
-    assert!(may_be_signed_out || signed_in.len() == logins.max(1), "{answers:?}");
+    // Each new id is signed in, except that of a guest's renewal.
+    let has_user = |call: &Call| start != Call::Nothing || call.signs_in();
+    let new_ids = calls.iter().zip(&answers).filter(|it| has_user(it.0) && sets_id(it.1)).count();
+    assert!(may_be_signed_out || signed_in.len() == new_ids.max(1), "{answers:?}");
+    for last in answers.iter().filter(|_| !may_be_signed_out) {
+        let mut browser = browser.clone();
+        answers.iter().chain([last]).for_each(|answer| browser.store_cookies(answer));
+        assert_eq!(browser.ok(app, "/whoami").await, user, "after {last:?}");
+    }
     assert!(signed_in.len() <= 1 || calls.iter().any(|call| call.signs_in()), "{answers:?}");
     if let Some(browser) = signed_in.first() {
         assert!(calls[1] != Call::SignOut || calls[0].signs_in(), "a renewal undoes a logout");
