@@ -62,6 +62,10 @@ pub(super) enum Step {
     RenewTwice {
         is_reversed: bool,
     },
+    /// One tab signs in again while another renews. The responses arrive in either order.
+    SignInBesideRenewal {
+        is_reversed: bool,
+    },
     /// A request for a user's page leaves the browser just before a renewal.
     LookDuringRenewal,
     /// Another site posts a login to a route without a `SameOriginLayer`.
@@ -138,6 +142,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => select(&FAILURES[..]).prop_map(|status| Step::FailToSignIn { status }),
         4 => delivery().prop_map(Step::Renew),
         2 => any::<bool>().prop_map(|is_reversed| Step::RenewTwice { is_reversed }),
+        2 => any::<bool>().prop_map(|is_reversed| Step::SignInBesideRenewal { is_reversed }),
         // It takes a second.
         1 => select(&[true, false, false, false][..]).prop_map(|looks| match looks {
             true => Step::LookDuringRenewal,

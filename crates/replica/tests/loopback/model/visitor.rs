@@ -59,6 +59,8 @@ pub(super) struct Visitor {
     tabs: [Tab; TABS],
     /// Responses on their way, and whether each belongs to a sign-in.
     late: Vec<(Response<String>, bool)>,
+    /// The sign-in whose present cookies are in the last of them.
+    awaited: Option<SignedIn>,
     before_sign_in: Option<Browser>,
     signed_in: Option<SignedIn>,
     /// True if there is a cause to be signed in.
@@ -130,6 +132,9 @@ impl Visitor {
                 self.before_sign_in = None;
             }
             Step::RenewTwice { is_reversed } => return self.renew_twice(apps, is_reversed).await,
+            Step::SignInBesideRenewal { is_reversed } => {
+                return self.sign_in_beside_renewal(apps, is_reversed).await;
+            }
             Step::LookDuringRenewal => return self.look_during_renewal(apps).await,
             Step::ForgedLogin => {
                 let form = request(
@@ -296,6 +301,23 @@ impl Visitor {
         ensure(new_ids == 1 || self.signed_in.is_none(), "two renewals gave two ids or none")
     }
 
+    async fn sign_in_beside_renewal(&mut self, apps: [&Router; 2], is_reversed: bool) -> Checked {
+        self.look(apps[0], Delivery::AtOnce).await?;
+        if self.signed_in.is_none() {
+            return Ok(());
+        }
+        let path = format!("/plain-login/{}/false", self.name);
+        let (mut one, mut two) = (self.browser.clone(), self.browser.clone());
+        let (renewal, login) = tokio::join!(one.get(apps[0], "/renew"), two.get(apps[1], &path));
+        if login.status() == 200 {
+            self.note_sign_in(false);
+        }
+        let answers = if is_reversed { [login, renewal] } else { [renewal, login] };
+        answers.iter().for_each(|answer| self.receive(answer));
+        self.before_sign_in = None;
+        self.look(apps[0], Delivery::AtOnce).await
+    }
+
     async fn look_during_renewal(&mut self, apps: [&Router; 2]) -> Checked {
         self.look(apps[0], Delivery::AtOnce).await?;
         if self.signed_in.is_none() {
@@ -352,6 +374,7 @@ impl Visitor {
 
     fn receive(&mut self, answer: &Response<String>) {
         self.browser.store_cookies(answer);
+        self.awaited.take_if(|_| changes_login(answer));
         let cleared = answer.headers().get("clear-site-data");
         self.has_private_copy &= cleared.is_none_or(|cleared| cleared != "\"cache\"");
         self.has_private_copy |= *answer.body() == self.name && !forbids(answer, "no-store");
@@ -371,8 +394,8 @@ impl Visitor {
         }
         if delivery == Delivery::AtOnce {
             self.receive(&answer);
-        } else if sets_secret(&answer) {
-            self.signed_in = None;
+        } else if changes_login(&answer) {
+            self.awaited = self.signed_in.take().filter(|_| delivery == Delivery::Late);
             self.has_missed_cookies = true;
         }
         if delivery == Delivery::Late {
@@ -456,6 +479,7 @@ impl Visitor {
             self.before_sign_in = before;
             self.has_missed_cookies = false;
         }
+        self.awaited = (delivery == Delivery::Late).then(|| SignedIn::new(is_remembered));
         true
     }
 
@@ -470,6 +494,7 @@ impl Visitor {
     }
 
     fn note_end(&mut self) {
+        self.awaited = None;
         self.signed_in = None;
         self.before_sign_in = None;
         self.may_be_signed_in = false;
@@ -477,18 +502,23 @@ impl Visitor {
 
     fn deliver(&mut self) {
         while let Some((answer, is_sign_in)) = self.late.pop() {
+            let awaited = self.awaited.take_if(|_| changes_login(&answer));
             self.receive(&answer);
             self.may_be_signed_in |= is_sign_in;
-            if sets_secret(&answer) {
-                // No server can keep a browser from storing what was sent before.
-                self.signed_in = None;
-                self.has_missed_cookies = true;
+            if changes_login(&answer) {
+                self.has_missed_cookies = awaited.is_none();
+            }
+            // Unless it was awaited, it overwrites all cookies of a newer login, which no server can
+            // prevent. The id of a guest must do no harm.
+            if awaited.is_some() || sets_any(&answer, &["session~login=", "session-refresh="]) {
+                self.signed_in = awaited;
             }
         }
     }
 
     fn close(&mut self) {
         self.late.clear();
+        self.awaited = None;
         self.before_sign_in = None;
         self.tabs = Default::default();
         self.browser
@@ -509,10 +539,20 @@ impl Visitor {
     }
 }
 
-/// True if the response sets or deletes the session id or the refresh token.
+/// True if the response sets or deletes any cookie but the version token.
 fn sets_secret(answer: &Response<String>) -> bool {
     let mut cookies = answer.headers().get_all(SET_COOKIE).iter();
     cookies.any(|cookie| !cookie.as_bytes().starts_with(b"session-token="))
+}
+
+/// True if the response sets or deletes the session id or the refresh token.
+fn changes_login(answer: &Response<String>) -> bool {
+    sets_any(answer, &["session=", "session-refresh="])
+}
+
+fn sets_any(answer: &Response<String>, prefixes: &[&str]) -> bool {
+    let mut cookies = answer.headers().get_all(SET_COOKIE).iter().map(|it| it.to_str().unwrap());
+    cookies.any(|cookie| prefixes.iter().any(|prefix| cookie.starts_with(prefix)))
 }
 
 fn forbids(answer: &Response<String>, directive: &str) -> bool {
