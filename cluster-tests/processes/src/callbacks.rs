@@ -30,6 +30,16 @@ const DELETE_DURING_RENEWAL: &str = "
         .then(() => fetch('/items/17?signature=a', { method: 'DELETE' }))
         .then(async response => `${response.redirected} ${await response.text()}`);";
 
+/// The same for a form in a frame, which a browser loads like a page.
+const FORM_DURING_RENEWAL: &str = "
+    fetch('/renew', { method: 'POST' });
+    return fetch('/renewed').then(() => new Promise(resolve => {
+        document.body.innerHTML =
+            '<iframe name=page></iframe><form method=post action=/items/17?a target=page></form>';
+        document.querySelector('iframe').onload = () => resolve(frames[0].document.body.innerText);
+        document.forms[0].submit();
+    }));";
+
 /// Holds the response of a renewal back until another request is told to repeat itself.
 #[derive(Default)]
 struct Renewal {
@@ -62,6 +72,8 @@ pub fn test(programs: &BrowserPrograms) -> Result<()> {
     log_in()?;
     let answer = browser.run(DELETE_DURING_RENEWAL)?;
     ensure!(answer == "true ada /items/17?signature=a", "the request got {answer}");
+    let answer = browser.run(FORM_DURING_RENEWAL)?;
+    ensure!(answer == "ada /items/17?a", "the form got {answer}");
     println!("  a request during a renewal is repeated at the same URL");
 
     call_back("paid", "ada//paid")?;
@@ -99,7 +111,7 @@ fn app(replica: &Replica, site: String) -> Router {
         .route("/login", get(login))
         .route("/renew", post(renew))
         .route("/renewed", get(renewed))
-        .route("/items/{item}", delete(remove))
+        .route("/items/{item}", delete(remove).post(remove))
         .route("/provider/{action}", get(form))
         .layer(SameOriginLayer::new())
         .route(

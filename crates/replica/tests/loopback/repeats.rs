@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::http::Response;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::any;
+use futures_util::future::join_all;
 use replica::testing::Browser;
 use replica::{AuthUser, Error, LoginSession, Replica, Session, SessionLayer};
 
@@ -81,6 +82,40 @@ async fn a_post_is_repeated_only_if_its_handler_has_not_run() {
     for (path, status, count) in [("/order", 307, 0), ("/ignore", 200, 1)] {
         let answer = send(&mut outdated(&app(&node)).await, &shop, "POST", path).await;
         assert_eq!((answer.status().as_u16(), orders.load(Ordering::Relaxed)), (status, count));
+    }
+}
+
+#[tokio::test]
+async fn of_120_requests_just_after_a_renewal_each_runs_once_and_none_as_a_guest() {
+    const REQUESTS: usize = 120;
+    let cluster = Cluster::in_step(Members::Fixed, 3, "").await;
+    for method in ["GET", "POST"] {
+        let runs = Arc::new(AtomicUsize::new(0));
+        let counted = runs.clone();
+        let order = async move |user: Option<AuthUser>, session: Session| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            session.add(COUNT, 1).map(|_| user.map(|it| it.0.to_string()).unwrap_or_default())
+        };
+        let routes = Router::new().route("/", any(order));
+        let shops = cluster.nodes().map(|node| routes.clone().layer(SessionLayer::new(node)));
+        let shops = &Vec::from_iter(shops);
+        let mut browser = visited(cluster.app(1), "/login?user=ada").await;
+        let slow = browser.clone();
+        browser.ok(cluster.app(1), "/renew").await;
+        let send_all = |browser: Browser| {
+            join_all((0..REQUESTS).map(move |number| {
+                let mut browser = browser.clone();
+                async move { send(&mut browser, &shops[number % shops.len()], method, "/").await }
+            }))
+        };
+        for answer in send_all(slow).await {
+            assert_eq!(answer.status(), 307, "{method}: {answer:?}");
+            browser.store_cookies(&answer);
+        }
+        for answer in send_all(browser).await {
+            assert_eq!((answer.status().as_u16(), answer.body().as_str()), (200, "ada"));
+        }
+        assert_eq!(runs.load(Ordering::Relaxed), REQUESTS, "{method}");
     }
 }
 
