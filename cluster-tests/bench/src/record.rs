@@ -14,6 +14,12 @@ use crate::{callgrind, memory};
 /// A figure may be this many percent higher than recorded.
 const TOLERANCE_PERCENT: u64 = 5;
 
+/// The first figure of each pair may be a tenth higher than the second, whatever is recorded.
+const PAIRS: [(&str, &str); 2] = [
+    ("request: read of a tenant", "request: read"),
+    ("request: logout among 5,000", "request: logout"),
+];
+
 /// The exit status if the figures cannot be compared. `cargo x ci` shows it as skipped.
 const SKIPPED: u8 = 77;
 
@@ -38,6 +44,7 @@ pub(crate) fn gate() -> Result<ExitCode> {
     let now = Record::measure()?;
     let (table, grown) = recorded.compare(&now);
     println!("{table}");
+    now.check_pairs()?;
     if recorded.compiler != now.compiler {
         println!(
             "skipped gate: recorded with {}, and this is {}.",
@@ -62,6 +69,7 @@ pub(crate) fn write() -> Result<ExitCode> {
     std::fs::write(&path, now.to_text())
         .with_context(|| format!("cannot write {}", path.display()))?;
     println!("{}", now.to_text());
+    now.check_pairs()?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -119,6 +127,19 @@ impl Record {
         Some(Self { compiler, figures: lines.map(figure).collect::<Option<_>>()? })
     }
 
+    fn figure(&self, name: &str) -> Option<u64> {
+        self.figures.iter().find(|(known, _)| known == name).map(|(_, count)| *count)
+    }
+
+    fn check_pairs(&self) -> Result<()> {
+        for (name, plain) in PAIRS {
+            let figures = self.figure(name).zip(self.figure(plain));
+            let (count, base) = figures.with_context(|| format!("`{name}` was not measured"))?;
+            ensure!(count * 10 <= base * 11, "`{name}` is over a tenth higher than `{plain}`");
+        }
+        Ok(())
+    }
+
     fn to_text(&self) -> String {
         let mut text = format!("{COMMENT}\n{}\n", self.compiler);
         for (name, count) in &self.figures {
@@ -133,7 +154,7 @@ impl Record {
         let mut table = format!("{:>9} {:>8}\n", "recorded", "now");
         let mut grown = 0;
         for (name, count) in &now.figures {
-            let before = self.figures.iter().find(|(known, _)| known == name).map(|(_, n)| *n);
+            let before = self.figure(name);
             let has_grown =
                 before.is_none_or(|before| count * 100 > before * (100 + TOLERANCE_PERCENT));
             grown += usize::from(has_grown);
@@ -173,6 +194,18 @@ mod tests {
         assert_eq!(Record::parse(&written.to_text()), Some(written));
         assert_eq!(Record::parse("rustc 1, here\nmany  large: open\n"), None);
         assert_eq!(Record::parse(""), None);
+    }
+
+    #[test]
+    fn a_tenant_and_a_large_account_may_cost_a_tenth_more() {
+        let is_accepted = |tenant, crowded| {
+            let [(tenant_read, read), (crowded_logout, logout)] = PAIRS;
+            let figures =
+                [(tenant_read, tenant), (read, 100), (crowded_logout, crowded), (logout, 100)];
+            record(&figures).check_pairs().is_ok()
+        };
+        assert!(is_accepted(110, 110) && !is_accepted(111, 100) && !is_accepted(100, 111));
+        assert!(record(&[]).check_pairs().is_err());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::header::COOKIE;
 use axum::routing::get;
 use replica::testing::Browser;
-use replica::{Register, Replica, Session, SessionLayer};
+use replica::{Ack, Register, Replica, Session, SessionLayer};
 use stats_alloc::INSTRUMENTED_SYSTEM;
 use tower::Service as _;
 
@@ -36,16 +36,35 @@ pub(crate) enum Kind {
     Login,
     /// With the cookies of an anonymous session.
     ReplacingLogin,
+    /// The same as `Read`, through `per_tenant`.
+    TenantRead,
+    /// Of the only session of its user.
+    Logout,
+    /// Of a user who has [`CROWD`] other sessions.
+    CrowdedLogout,
 }
 
 /// The name and the kind of each request.
-pub(crate) const REQUESTS: [(&str, Kind); 5] = [
+pub(crate) const REQUESTS: [(&str, Kind); 8] = [
     ("without the layer", Kind::Bare),
     ("read", Kind::Read),
     ("write", Kind::Write),
     ("login", Kind::Login),
     ("replacing login", Kind::ReplacingLogin),
+    ("read of a tenant", Kind::TenantRead),
+    ("logout", Kind::Logout),
+    ("logout among 5,000", Kind::CrowdedLogout),
 ];
+
+/// The sessions of an account that many people or programs share.
+const CROWD: usize = 5_000;
+
+/// Few enough that the other nodes keep up.
+const LOGINS_AT_ONCE: usize = 50;
+
+const SHARED_USER: &str = "everybody.shares@example.com";
+
+const TENANT: &str = "acme";
 
 const BARE_PATH: &str = "/bare";
 
@@ -57,9 +76,13 @@ const LAST_PAGE: Register<String> = Register::new("last_page");
 struct Site {
     /// The nodes stop before their runtime.
     nodes: Vec<Replica>,
+    tenants: Vec<Replica>,
     apps: Vec<Router>,
+    tenant_apps: Vec<Router>,
     bare_app: Router,
     browser: Browser,
+    /// True while the requests go to the tenant.
+    is_tenant: bool,
     stepper: Stepper,
 }
 
@@ -68,6 +91,7 @@ struct Site {
 pub(crate) fn run_all() -> Result<()> {
     let mut site = Site::start()?;
     for (_, kind) in REQUESTS {
+        site.prepare(kind)?;
         let rounds = 0..WARM_UP_ROUNDS + ROUNDS;
         let visitors: Vec<_> =
             rounds.map(|round| site.new_visitor(kind, round)).collect::<Result<_>>()?;
@@ -89,43 +113,89 @@ pub(crate) fn run_all() -> Result<()> {
 impl Site {
     fn start() -> Result<Self> {
         let (nodes, stepper) = start_nodes(Stepper::new(TURNS_PER_STEP)?, 3)?;
-        let apps = nodes.iter().map(app).collect();
+        let apps = nodes.iter().map(|node| app(SessionLayer::new(node))).collect();
+        let per_tenant = |node| SessionLayer::new(node).per_tenant(|_| Some(TENANT.to_owned()));
+        let tenant_apps = nodes.iter().map(per_tenant).map(app).collect();
+        let tenants = nodes.iter().map(|node| node.tenant(TENANT)).collect::<Result<_, _>>()?;
         let bare_app = Router::new().route(BARE_PATH, get(bare)).with_state(());
-        let mut site = Self { nodes, apps, bare_app, browser: Browser::default(), stepper };
-        let mut browser = Browser::default();
-        site.send(0, "/login", &mut browser)?;
-        site.browser = browser;
+        let browser = Browser::default();
+        let mut site = Self {
+            nodes,
+            tenants,
+            apps,
+            tenant_apps,
+            bare_app,
+            browser,
+            is_tenant: false,
+            stepper,
+        };
+        site.sign_in()?;
         Ok(site)
     }
 
-    /// The visitor of a login. `None` for the requests of the one who is signed in.
+    fn sign_in(&mut self) -> Result<()> {
+        let mut browser = Browser::default();
+        self.send(0, "/login", &mut browser)?;
+        self.browser = browser;
+        Ok(())
+    }
+
+    fn prepare(&mut self, kind: Kind) -> Result<()> {
+        self.is_tenant = kind == Kind::TenantRead;
+        if self.is_tenant {
+            self.sign_in()?;
+        }
+        if kind != Kind::CrowdedLogout {
+            return Ok(());
+        }
+        for _ in 0..CROWD / LOGINS_AT_ONCE {
+            let node = self.nodes[0].clone();
+            self.stepper.run(async move {
+                for _ in 0..LOGINS_AT_ONCE {
+                    let session = node.new_session();
+                    session.set_ack_level(Ack::Local);
+                    session.sign_in(SHARED_USER)?;
+                    session.save().await?;
+                }
+                anyhow::Ok(())
+            })??;
+        }
+        Ok(())
+    }
+
+    /// The visitor of a login or logout. `None` for the requests of the one who is signed in.
     fn new_visitor(&self, kind: Kind, round: usize) -> Result<Option<Browser>> {
         let mut visitor = Browser::default();
         match kind {
-            Kind::Bare | Kind::Read | Kind::Write => return Ok(None),
+            Kind::Bare | Kind::Read | Kind::Write | Kind::TenantRead => return Ok(None),
             Kind::Login => {}
             Kind::ReplacingLogin => _ = self.send(round, "/visit", &mut visitor)?,
+            Kind::Logout => _ = self.send(round, "/login", &mut visitor)?,
+            Kind::CrowdedLogout => _ = self.send(round, "/shared-login", &mut visitor)?,
         }
         Ok(Some(visitor))
     }
 
     /// Returns the allocations. Fails unless all nodes have the session afterwards, and none has a
-    /// replaced one.
+    /// replaced or signed-out one.
     fn request(&mut self, kind: Kind, round: usize, visitor: Option<Browser>) -> Result<u64> {
         let is_new = visitor.is_some();
         let before = visitor.unwrap_or_else(|| self.browser.clone());
         let mut after = before.clone();
         let path = match kind {
             Kind::Bare => BARE_PATH,
-            Kind::Read => "/read",
+            Kind::Read | Kind::TenantRead => "/read",
             Kind::Write => "/write",
             Kind::Login | Kind::ReplacingLogin => "/login",
+            Kind::Logout | Kind::CrowdedLogout => "/logout",
         };
         let holders_before = self.holders(&before);
         let allocations = self.send(round, path, &mut after)?;
-        ensure!(self.holders(&after) == self.nodes.len(), "a node lacks the session of {kind:?}");
-        if kind == Kind::ReplacingLogin {
-            ensure!(holders_before > 0 && self.holders(&before) == 0, "no session was replaced");
+        let is_logout = matches!(kind, Kind::Logout | Kind::CrowdedLogout);
+        let is_held = self.holders(&after) == self.nodes.len();
+        ensure!(is_held || is_logout, "a node lacks the session of {kind:?}");
+        if kind == Kind::ReplacingLogin || is_logout {
+            ensure!(holders_before > 0 && self.holders(&before) == 0, "no session has ended");
         }
         if !is_new {
             self.browser = after;
@@ -135,8 +205,9 @@ impl Site {
 
     /// How many nodes have the session of a browser.
     fn holders(&self, browser: &Browser) -> usize {
-        let id = browser.cookies.get(&self.nodes[0].cookie().name).and_then(|id| id.parse().ok());
-        id.map_or(0, |id| self.nodes.iter().filter(|node| node.holds(&id)).count())
+        let id = browser.cookies.values().find_map(|value| value.parse().ok());
+        let nodes = if self.is_tenant { &self.tenants } else { &self.nodes };
+        id.map_or(0, |id| nodes.iter().filter(|node| node.holds(&id)).count())
     }
 
     /// Returns the allocations that the request has caused on all nodes.
@@ -149,6 +220,7 @@ impl Site {
         let request = request.body(Body::empty())?;
         let mut app = match path {
             BARE_PATH => self.bare_app.clone(),
+            _ if self.is_tenant => self.tenant_apps[round % self.nodes.len()].clone(),
             _ => self.apps[round % self.nodes.len()].clone(),
         };
         let before = allocations();
@@ -169,13 +241,15 @@ fn allocations() -> u64 {
     (stats.allocations + stats.reallocations) as u64
 }
 
-fn app(node: &Replica) -> Router {
+fn app(sessions: SessionLayer) -> Router {
     Router::new()
         .route("/read", get(read))
         .route("/write", get(write))
         .route("/visit", get(visit))
         .route("/login", get(login))
-        .layer(SessionLayer::new(node))
+        .route("/shared-login", get(shared_login))
+        .route("/logout", get(async |session: Session| session.sign_out()))
+        .layer(sessions)
         // As `axum::serve` does. Otherwise axum builds the route anew for each request.
         .with_state(())
 }
@@ -199,9 +273,18 @@ async fn visit(session: Session) -> replica::Result<()> {
     session.set(CART, "x".repeat(120))
 }
 
-/// A new user each time, with three attributes and 200 bytes.
+/// A new user each time.
 async fn login(session: Session) -> replica::Result<()> {
-    session.sign_in(&format!("{:016x}@example.com", fastrand::u64(..)))?;
+    sign_in(&session, &format!("{:016x}@example.com", fastrand::u64(..)))
+}
+
+async fn shared_login(session: Session) -> replica::Result<()> {
+    sign_in(&session, SHARED_USER)
+}
+
+/// With three attributes and 200 bytes.
+fn sign_in(session: &Session, user: &str) -> replica::Result<()> {
+    session.sign_in(user)?;
     for (register, bytes) in [(CART, 120), (LANGUAGE, 10), (LAST_PAGE, 70)] {
         session.set(register, "x".repeat(bytes))?;
     }
