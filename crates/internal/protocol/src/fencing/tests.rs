@@ -148,6 +148,15 @@ impl Net {
         }
     }
 
+    /// A peer is suspected long before a side gets a new view, unless its heartbeats arrive. They
+    /// follow its reports on one lane.
+    fn deliver_earlier_reports(&mut self) {
+        let waiting = Vec::from_iter(self.links.iter().map(|(link, queue)| (*link, queue.len())));
+        for (link, reports) in waiting {
+            (0..reports).for_each(|_| self.deliver(link));
+        }
+    }
+
     fn run(&mut self, ms: u64) {
         for _ in 0..ms / TICK_MS {
             self.now = self.now.plus(TICK_MS);
@@ -497,6 +506,7 @@ proptest! {
                         sides[usize::from(side)].push(node);
                     }
                     net.connect(&sides.each_ref().map(String::as_str));
+                    net.deliver_earlier_reports();
                     sides.iter().for_each(|side| net.set_view(side));
                     "abcde".chars().for_each(|node| net.review(node));
                 }
