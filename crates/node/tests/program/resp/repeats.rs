@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 use std::net::UdpSocket;
+use std::process::Command;
 use std::thread;
 
 use test_support::ports::free_tcp_ports;
-use test_support::process::Process;
+use test_support::process::{self, Process};
 use test_support::resp::{NOT_RUN, RespClient, encode};
 use test_support::wait::wait_for;
 
@@ -77,6 +78,20 @@ fn no_reply_invites_the_repeat_of_a_pipeline_that_has_added() {
         expect(client, &[("MULTI", "OK"), ("INCR g", "QUEUED"), ("GET missing", "QUEUED")]);
         expect_no_repeat(client, "EXEC");
     });
+}
+
+#[test]
+#[ignore = "needs Python, and installs redis-py"]
+fn redis_py_counts_once() {
+    let environment = tempfile::tempdir().unwrap();
+    let python = || Command::new(environment.path().join("bin/python"));
+    process::run_build(Command::new("python3").args(["-m", "venv"]).arg(environment.path()))
+        .unwrap();
+    process::run_build(python().args(["-m", "pip", "install", "--quiet", "redis==8.*"])).unwrap();
+    let (nodes, _silent) = start_without_third_seed();
+    let port = nodes[0].resp.port().to_string();
+    let counters = process::run(python().args(["-c", include_str!("repeats.py"), &port])).unwrap();
+    assert_eq!(counters, "1\n1\n");
 }
 
 #[test]
