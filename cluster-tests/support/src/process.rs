@@ -186,6 +186,20 @@ impl Process {
         Ok(Duration::from_millis(ticks * MS_PER_TICK))
     }
 
+    /// The same with its children, running or ended.
+    pub fn cpu_time_with_children(&self) -> Result<Duration> {
+        let id = u64::from(self.id());
+        let mut ticks = 0;
+        for entry in std::fs::read_dir("/proc")? {
+            // Not each entry is a process, and a process may end meanwhile.
+            let Ok(stat) = std::fs::read_to_string(entry?.path().join("stat")) else { continue };
+            if stat.starts_with(&format!("{id} ")) || stat_field(&stat, 4) == Some(id) {
+                ticks += (14..=17).filter_map(|field| stat_field(&stat, field)).sum::<u64>();
+            }
+        }
+        Ok(Duration::from_millis(ticks * MS_PER_TICK))
+    }
+
     pub fn resident_bytes(&self) -> Result<u64> {
         self.status_bytes("VmRSS:")
     }
@@ -279,12 +293,15 @@ fn for_each_line(stream: impl Read + Send + 'static, handle: impl FnMut(String) 
     });
 }
 
-/// The sum of the fields `utime` and `stime`: 14 and 15, where the name in parentheses is field 2
-/// and may contain spaces (proc(5)).
+/// The sum of the fields `utime` and `stime`.
 fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let mut times = rest.split(' ').skip(11).map(|field| field.parse::<u64>().ok());
-    Some(times.next()?? + times.next()??)
+    Some(stat_field(stat, 14)? + stat_field(stat, 15)?)
+}
+
+/// A field by its number in proc(5): 4 is the parent, 14 and 15 are the times of the process, and 16
+/// and 17 those of its ended children. The name in parentheses is field 2, and may contain spaces.
+fn stat_field(stat: &str, number: usize) -> Option<u64> {
+    stat.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok()
 }
 
 /// True if the thread with this `stat` file has stopped, or has ended.

@@ -1,5 +1,5 @@
-//! The endpoints of `replica-node` in axum, with sessions of tower-sessions in Redis or in our
-//! store, or without sessions.
+//! The endpoints of `replica-node` in axum, with sessions of tower-sessions in Redis, in PostgreSQL
+//! or in our store, or without sessions.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -14,11 +14,13 @@ use replica_stores::ReplicaStore;
 use serde::Deserialize;
 use tower_sessions::cookie::time::Duration;
 use tower_sessions::session::Error;
-use tower_sessions::{Expiry, Session, SessionManagerLayer};
+use tower_sessions::{Expiry, Session, SessionManagerLayer, SessionStore};
 use tower_sessions_redis_store::RedisStore;
 use tower_sessions_redis_store::fred::prelude::{
     ClientLike as _, Config, ConnectionConfig, Pool, TcpConfig,
 };
+use tower_sessions_sqlx_store::PostgresStore;
+use tower_sessions_sqlx_store::sqlx::PgPool;
 
 /// Connections of a node to Redis. The client sends many requests at once on each.
 const CONNECTIONS: usize = 4;
@@ -44,6 +46,7 @@ struct KeyValue {
 #[tokio::main]
 pub(crate) async fn run(
     redis: Option<SocketAddr>,
+    postgres: Option<SocketAddr>,
     is_sliding: bool,
     has_store: bool,
 ) -> Result<()> {
@@ -52,18 +55,22 @@ pub(crate) async fn run(
         std::process::exit(0);
     });
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    println!("ready http={}", listener.local_addr()?);
+    let ready = format!("ready http={}", listener.local_addr()?);
     if has_store {
+        println!("{ready}");
         let replica = Replica::start(replica::Config::from_env()?).await?;
         let memory =
             Router::new().route("/mem", get(::service::mem_with_node)).with_state(replica.clone());
         return Ok(replica.serve(listener, memory.merge(with_store(&replica))).await?);
     }
     let memory = Router::new().route("/mem", get(::service::mem));
-    let app = match redis {
-        Some(redis) => with_redis(redis, is_sliding).await?,
-        None => without_sessions(),
+    let app = match (redis, postgres) {
+        (Some(redis), _) => with_sessions(redis_store(redis).await?, is_sliding),
+        (None, Some(postgres)) => with_sessions(postgres_store(postgres).await?, is_sliding),
+        (None, None) => without_sessions(),
     };
+    // Two nodes must not create the table at once.
+    println!("{ready}");
     axum::serve(listener, memory.merge(app).route("/health", get(async || "ok"))).await?;
     Ok(())
 }
@@ -76,16 +83,28 @@ fn with_store(replica: &Replica) -> Router {
     session_routes().layer(store.layer(sessions))
 }
 
-async fn with_redis(address: SocketAddr, is_sliding: bool) -> Result<Router> {
+async fn redis_store(address: SocketAddr) -> Result<RedisStore<Pool>> {
     let config = Config::from_url(&format!("redis://{address}"))?;
     let tcp = TcpConfig { nodelay: Some(true), ..TcpConfig::default() };
     let connection = ConnectionConfig { tcp, ..ConnectionConfig::default() };
     let pool = Pool::new(config, None, Some(connection), None, CONNECTIONS)?;
     pool.init().await?;
-    let sessions = SessionManagerLayer::new(RedisStore::new(pool))
+    Ok(RedisStore::new(pool))
+}
+
+/// As the documentation of that store sets it up.
+async fn postgres_store(address: SocketAddr) -> Result<PostgresStore> {
+    let store =
+        PostgresStore::new(PgPool::connect(&format!("postgres://postgres@{address}")).await?);
+    store.migrate().await?;
+    Ok(store)
+}
+
+fn with_sessions(store: impl SessionStore + Clone, is_sliding: bool) -> Router {
+    let sessions = SessionManagerLayer::new(store)
         .with_expiry(Expiry::OnInactivity(IDLE_TIMEOUT))
         .with_always_save(is_sliding);
-    Ok(session_routes().layer(sessions))
+    session_routes().layer(sessions)
 }
 
 fn session_routes() -> Router {

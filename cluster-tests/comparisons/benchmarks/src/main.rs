@@ -1,9 +1,10 @@
-//! Benchmarks of real clusters, compared with Redis and Tomcat. `cargo x bench` starts them.
+//! Benchmarks of real clusters, compared with Redis, PostgreSQL and Tomcat. `cargo x bench` starts them.
 
 mod axum_service;
 mod crowd;
 mod load;
 mod persistence;
+mod postgres;
 mod relay;
 mod resp;
 mod routes;
@@ -36,11 +37,14 @@ enum Command {
         /// Stores sessions in this Redis.
         #[arg(long)]
         redis: Option<SocketAddr>,
+        /// Stores sessions in this PostgreSQL.
+        #[arg(long, conflicts_with = "redis")]
+        postgres: Option<SocketAddr>,
         /// Saves the session after each request, so that a read also extends its life.
         #[arg(long)]
         sliding: bool,
         /// Stores sessions in an embedded node, which the environment configures.
-        #[arg(long, conflicts_with_all = ["redis", "sliding"])]
+        #[arg(long, conflicts_with_all = ["redis", "postgres", "sliding"])]
         store: bool,
     },
     /// Starts a node with these settings, and says when its sessions are back.
@@ -60,7 +64,9 @@ fn run(command: Command) -> Result<ExitCode> {
         Command::Routes(settings) => routes::run(&settings)?,
         Command::Persistence(settings) => persistence::run(&settings)?,
         Command::Resp(settings) => resp::run(&settings)?,
-        Command::AxumService { redis, sliding, store } => axum_service::run(redis, sliding, store)?,
+        Command::AxumService { redis, postgres, sliding, store } => {
+            axum_service::run(redis, postgres, sliding, store)?;
+        }
         Command::Restore { settings } => persistence::restore(&settings)?,
     }
     Ok(ExitCode::SUCCESS)

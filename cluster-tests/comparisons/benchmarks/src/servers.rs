@@ -18,6 +18,7 @@ use processes::tomcat::build_jar;
 use processes::wait::wait_until;
 use serde::Serialize;
 
+use crate::postgres::Postgres;
 use crate::relay;
 
 /// The nodes of a service, unless a benchmark asks for more.
@@ -42,6 +43,10 @@ pub(crate) enum Kind {
     Redis,
     /// The same on a Redis with two replicas, and with a timeout that each request extends
     RedisReplicas,
+    /// axum with tower-sessions on one PostgreSQL
+    Postgres,
+    /// The same with a timeout that each request extends
+    PostgresSliding,
     /// Tomcat 10 with `DeltaManager`
     TomcatDelta,
     /// The same with `channelSendOptions="6"`: a request waits for the other nodes
@@ -62,6 +67,8 @@ impl Kind {
             Self::Store => "replica, tower-sessions",
             Self::Redis => "one Redis",
             Self::RedisReplicas => "Redis, 2 replicas, sliding",
+            Self::Postgres => "PostgreSQL",
+            Self::PostgresSliding => "PostgreSQL, sliding",
             Self::TomcatDelta => "Tomcat, DeltaManager",
             Self::TomcatDeltaSync => "Tomcat, DeltaManager, waiting",
             Self::TomcatBackup => "Tomcat, BackupManager",
@@ -77,6 +84,10 @@ impl Kind {
     /// Whether `--program` and `--baseline` apply.
     pub(crate) const fn runs_replica_node(self) -> bool {
         matches!(self, Self::AllToAll | Self::PrimaryBackup | Self::TomcatReplica)
+    }
+
+    pub(crate) const fn is_postgres(self) -> bool {
+        matches!(self, Self::Postgres | Self::PostgresSliding)
     }
 
     pub(crate) const fn is_tomcat(self) -> bool {
@@ -96,25 +107,27 @@ impl Kind {
             | Self::TomcatDeltaSync
             | Self::TomcatReplica => NODES,
             Self::PrimaryBackup | Self::TomcatBackup => 2,
-            Self::Redis => 1,
+            Self::Redis | Self::Postgres | Self::PostgresSliding => 1,
             Self::NoSessions => 0,
         }
     }
 
     /// Fails with the package that has to be installed.
     pub(crate) fn check_requirements(self) -> Result<()> {
-        let (program, packages) = match self {
+        let runs = |program| Command::new(program).arg("--version").output().is_ok();
+        let (is_installed, packages) = match self {
             Self::AllToAll | Self::PrimaryBackup | Self::Store | Self::NoSessions => return Ok(()),
-            Self::Redis | Self::RedisReplicas => ("redis-server", "redis-server"),
+            Self::Redis | Self::RedisReplicas => (runs("redis-server"), "redis-server"),
+            Self::Postgres | Self::PostgresSliding => (Postgres::programs().is_ok(), "postgresql"),
             Self::TomcatDelta
             | Self::TomcatDeltaSync
             | Self::TomcatBackup
-            | Self::TomcatReplica => ("javac", "tomcat10-common default-jdk-headless"),
+            | Self::TomcatReplica => {
+                (runs("javac") && class_path().is_ok(), "tomcat10-common default-jdk-headless")
+            }
         };
-        let is_installed = Command::new(program).arg("--version").output().is_ok();
-        let has_libraries = program != "javac" || class_path().is_ok();
         ensure!(
-            is_installed && has_libraries,
+            is_installed,
             "{} needs `apt-get install {packages}`; use --only to skip it",
             self.title()
         );
@@ -131,6 +144,7 @@ pub(crate) struct Servers {
 enum Backend {
     Replica(Cluster),
     TomcatReplica { tomcats: Vec<Process>, nodes: Cluster },
+    Postgres { nodes: Vec<Process>, database: Postgres },
     Others { processes: Vec<Process>, redis: Vec<SocketAddr>, has_sessions: bool },
 }
 
@@ -150,6 +164,7 @@ impl Servers {
             Kind::AllToAll => Mode::AllToAll,
             Kind::PrimaryBackup => Mode::PrimaryBackup,
             Kind::Redis | Kind::RedisReplicas => return with_redis(kind, nodes, None),
+            Kind::Postgres | Kind::PostgresSliding => return with_postgres(kind, nodes, None),
             Kind::Store => return with_store(nodes),
             Kind::TomcatDelta => return tomcat("delta", nodes),
             Kind::TomcatDeltaSync => return tomcat("delta-sync", nodes),
@@ -163,8 +178,8 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The same with a delay in each direction between the nodes, or between them and Redis. The
-    /// relays run in this program, so their processor time does not count.
+    /// The same with a delay in each direction between the nodes, or between them and their store.
+    /// The relays run in this program, so their processor time does not count.
     pub(crate) fn start_distant(
         kind: Kind,
         program: &NodeProgram,
@@ -175,6 +190,9 @@ impl Servers {
             Kind::PrimaryBackup => Mode::PrimaryBackup,
             Kind::Redis | Kind::RedisReplicas => {
                 return with_redis(kind, NODES, Some(delay)).map(Some);
+            }
+            Kind::Postgres | Kind::PostgresSliding => {
+                return with_postgres(kind, NODES, Some(delay)).map(Some);
             }
             Kind::Store
             | Kind::TomcatDelta
@@ -216,7 +234,9 @@ impl Servers {
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         match &self.backend {
             Backend::Replica(cluster) => Some(cluster),
-            Backend::TomcatReplica { .. } | Backend::Others { .. } => None,
+            Backend::TomcatReplica { .. } | Backend::Postgres { .. } | Backend::Others { .. } => {
+                None
+            }
         }
     }
 
@@ -243,12 +263,15 @@ impl Servers {
         Ok(change.map(|bytes| bytes as f64 / writes as f64))
     }
 
-    /// Processor time of all processes, including Redis.
+    /// Processor time of all processes, including those of the store.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
         match &self.backend {
             Backend::Replica(cluster) => cpu_time_of(cluster),
             Backend::TomcatReplica { tomcats, nodes } => {
                 tomcats.iter().map(Process::cpu_time).chain([cpu_time_of(nodes)]).sum()
+            }
+            Backend::Postgres { nodes, database } => {
+                nodes.iter().map(Process::cpu_time).chain([database.cpu_time()]).sum()
             }
             Backend::Others { processes, .. } => processes.iter().map(Process::cpu_time).sum(),
         }
@@ -266,6 +289,7 @@ impl Servers {
                 .map(|node| allocated_bytes(nodes.http(node)))
                 .sum::<Result<u64>>()?,
             Backend::Replica(_) => 0,
+            Backend::Postgres { .. } => anyhow::bail!("PostgreSQL keeps its sessions on a disk"),
         };
         for address in &self.addresses {
             bytes += allocated_bytes(*address)?;
@@ -319,6 +343,16 @@ pub(crate) fn with_redis(kind: Kind, nodes: usize, delay: Option<Duration>) -> R
     axum_nodes(nodes, &arguments, addresses, processes)
 }
 
+fn with_postgres(kind: Kind, nodes: usize, delay: Option<Duration>) -> Result<Servers> {
+    let database = Postgres::start()?;
+    let address =
+        delay.map_or(Ok(database.address), |delay| relay::start(database.address, delay))?;
+    let mut arguments = vec![format!("--postgres={address}")];
+    arguments.extend((kind == Kind::PostgresSliding).then(|| "--sliding".to_owned()));
+    let (addresses, nodes) = start_axum(nodes, &arguments)?;
+    Ok(Servers { addresses, backend: Backend::Postgres { nodes, database } })
+}
+
 fn with_store(nodes: usize) -> Result<Servers> {
     let seeds: Vec<String> = free_udp_ports(nodes)?.iter().map(ToString::to_string).collect();
     let secret: String = (0..64).map(|_| fastrand::digit(16)).collect();
@@ -348,16 +382,19 @@ fn axum_nodes(
     redis: Vec<SocketAddr>,
     mut processes: Vec<Process>,
 ) -> Result<Servers> {
-    let mut addresses = Vec::new();
-    for _ in 0..nodes {
-        let mut node = Command::new(std::env::current_exe()?);
-        node.arg("axum-service").args(arguments);
-        let node = Process::start(&mut node)?;
-        addresses.push(ready_address(&node)?);
-        processes.push(node);
-    }
+    let (addresses, nodes) = start_axum(nodes, arguments)?;
+    processes.extend(nodes);
     let has_sessions = !redis.is_empty();
     Ok(Servers { addresses, backend: Backend::Others { processes, redis, has_sessions } })
+}
+
+fn start_axum(nodes: usize, arguments: &[String]) -> Result<(Vec<SocketAddr>, Vec<Process>)> {
+    let start = |_| {
+        let mut node = Command::new(std::env::current_exe()?);
+        let node = Process::start(node.arg("axum-service").args(arguments))?;
+        Ok((ready_address(&node)?, node))
+    };
+    (0..nodes).map(start).collect()
 }
 
 pub(crate) fn tomcat(manager: &str, nodes: usize) -> Result<Servers> {

@@ -65,9 +65,15 @@ impl LoadName {
             Self::Large | Self::Reads | Self::ReplacingLogins => !kind.is_tomcat(),
             Self::Distant => matches!(
                 kind,
-                Kind::AllToAll | Kind::PrimaryBackup | Kind::Redis | Kind::RedisReplicas
+                Kind::AllToAll
+                    | Kind::PrimaryBackup
+                    | Kind::Redis
+                    | Kind::RedisReplicas
+                    | Kind::Postgres
+                    | Kind::PostgresSliding
             ),
-            Self::Attributes | Self::Propagation | Self::Memory => kind.copies_per_session() > 0,
+            Self::Attributes | Self::Propagation => kind.copies_per_session() > 0,
+            Self::Memory => kind.copies_per_session() > 0 && !kind.is_postgres(),
         }
     }
 }
@@ -233,10 +239,11 @@ pub(super) fn ratio_bars(contenders: &[Contender], load: LoadName) -> Vec<Bar> {
     bars
 }
 
-/// `None` for a service that the chart leaves out. Tomcat does not run every load, and all panels
-/// have the same rows.
+/// `None` for a service that the chart leaves out. Tomcat and PostgreSQL do not run every load, and
+/// all panels have the same rows.
 pub(super) fn bar(contender: &Contender, value: f64) -> Option<Bar> {
-    if contender.kind.is_tomcat() || contender.kind == Kind::NoSessions {
+    let kind = contender.kind;
+    if kind.is_tomcat() || kind.is_postgres() || kind == Kind::NoSessions {
         return None;
     }
     // The chart also stands where no text explains "sliding".

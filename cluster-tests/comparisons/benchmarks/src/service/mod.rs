@@ -47,7 +47,7 @@ const NODES_MAX: usize = 32;
 const TOMCAT_SLOWDOWN: u64 = 10;
 
 /// Compares services that differ only in how they store sessions: requests, logins, memory, and
-/// what was lost. Needs the Debian packages redis-server, tomcat10-common and
+/// what was lost. Needs the Debian packages redis-server, postgresql, tomcat10-common and
 /// default-jdk-headless.
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
@@ -58,8 +58,8 @@ pub(crate) struct Settings {
     #[arg(long, value_enum, value_delimiter = ',')]
     loads: Vec<LoadName>,
     /// Numbers of nodes, separated by commas. With other numbers than 3, only all-to-all,
-    /// primary-backup, redis and redis-replicas run, and only the loads few-writes, half-writes
-    /// and pausing
+    /// primary-backup, redis, redis-replicas and postgres run, and only the loads few-writes,
+    /// half-writes and pausing
     #[arg(long, value_delimiter = ',', default_values_t = [NODES])]
     nodes: Vec<usize>,
     /// Rounds after those that warm up. In each, the services take turns at every load

@@ -8,7 +8,8 @@ use crate::load::{CheckCounts, Measurement};
 use crate::servers::Kind;
 
 /// The services that run at every size.
-pub(super) const KINDS: [Kind; 3] = [Kind::AllToAll, Kind::PrimaryBackup, Kind::Redis];
+pub(super) const KINDS: [Kind; 4] =
+    [Kind::AllToAll, Kind::PrimaryBackup, Kind::Redis, Kind::Postgres];
 
 /// The loads that run at every size, and their share of writes.
 pub(super) const LOADS: [(LoadName, &str); 2] =
