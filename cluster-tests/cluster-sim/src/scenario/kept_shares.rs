@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use test_support::wait::wait_for_within;
 
 use super::capacity::{form_filled, total};
 use super::quorum::retire;
@@ -80,6 +81,41 @@ pub(super) fn never_returns(cluster: &Cluster) -> Result<()> {
     sleep(AWAITED_FOR - 10 * SECOND);
     ensure!(cluster.status(6)?.members.len() == 6, "the cluster has not waited");
     users.end_all_confirmed(cluster, 6, 4)?;
+    expect_all_back(cluster, idle, &users)
+}
+
+/// Each node is replaced by one with a new name and disk, which starts while the old one stops.
+pub(super) fn replaced_while_stopping(cluster: &Cluster) -> Result<()> {
+    cluster.set("node.drain_grace", "7s");
+    let users = form(cluster, 66)?;
+    let idle = count_idle_users(cluster)?;
+    for (new, old) in (6..9).zip(shuffled(0..6)) {
+        cluster.process(old)?.terminate();
+        sleep(in_turn(cluster, &[SECOND, 5 * SECOND, 6 * SECOND]));
+        cluster.start(new)?;
+        stop_cleanly(cluster, &[old])?;
+        wait_for_within("the new node is ready", HEALS_WITHIN, SECOND / 10, || {
+            cluster.is_ready(new).then_some(())
+        })?;
+    }
+    expect_all_back(cluster, idle, &users)
+}
+
+/// One deploy removes a node for good, and then restarts the others in turn.
+pub(super) fn scale_in_and_restarts(cluster: &Cluster) -> Result<()> {
+    let mut users = form(cluster, 66)?;
+    let idle = count_idle_users(cluster)?;
+    let nodes = shuffled(0..6);
+    stop_cleanly(cluster, &nodes[..1])?;
+    for &node in &nodes[1..3] {
+        users.end(cluster, cluster.any_running(), 4);
+        stop_cleanly(cluster, &[node])?;
+        cluster.start(node)?;
+        cluster.await_health(HEALS_WITHIN)?;
+    }
+    expect_all_back(cluster, idle, &users)?;
+    // Its old log brings no ended session back.
+    cluster.start(nodes[0])?;
     expect_all_back(cluster, idle, &users)
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Departure {
     stop: Stop,
     /// Since when this process is a member that stops.
     stopping_since: Option<Duration>,
-    /// What becomes of its sessions, and when it chose that. The choice is final.
+    /// What becomes of its sessions, and when it chose that.
     share: Option<(Share, Duration)>,
     /// True once the others were told, or could not be told.
     is_announced: bool,
@@ -60,6 +60,12 @@ impl Departure {
                 );
             }
             self.share = Some((share, now));
+        }
+        // A successor has joined, and the transition to it needs the sessions of this member.
+        if let Some((share @ Share::Keep, _)) = &mut self.share
+            && known.listed_incarnation().is_some_and(|own| known.kept_shares.is_given_up(own))
+        {
+            *share = Share::HandOver;
         }
         self.share.map(|(share, _)| share)
     }

@@ -538,12 +538,20 @@ impl MembershipMachine {
     /// The choice of this node depends on the news of its peers, and is news itself.
     fn review_shares(&mut self) {
         let review = |known: &mut Knowledge, own| {
-            known.kept_shares.review(&known.cluster, &known.peers, own, known.observed.now);
+            let Knowledge { kept_shares, cluster, peers, suspected, observed, .. } = known;
+            kept_shares.review(cluster, peers, suspected.get(), own, observed.now);
         };
         review(&mut self.known, None);
         if self.departure.choose_share(&self.known) == Some(Share::Keep) {
             let own = self.known.listed_incarnation();
             review(&mut self.known, own);
+        }
+        // The log has a view before the shards do.
+        let Knowledge { kept_shares, cluster, shard_view, .. } = &mut self.known;
+        if let Some(view) = cluster.view().filter(|_| shard_view.is_current())
+            && let Some(spare) = kept_shares.take_removed_spare(view)
+        {
+            self.output.push(Action::GiveUpLogs(spare));
         }
     }
 

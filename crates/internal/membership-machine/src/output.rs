@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use protocol::persistence::{ListId, Unrestored};
+use protocol::persistence::{ListId, Processes, Unrestored};
 use protocol::{MemberName, MembershipCommand, View};
 use session::Incarnation;
 
@@ -51,6 +51,8 @@ pub enum Action {
     ExpectOtherCluster(Duration),
     /// This much may yet return from logs.
     ExpectSessions(Unrestored),
+    /// No restore needs the logs of these processes.
+    GiveUpLogs(Processes),
     /// Whether members have failed that may still run elsewhere.
     NoteLackOfMembers(bool),
 

@@ -448,6 +448,10 @@ impl MembershipTask {
             Action::AdmitRequests => driver.hold_requests(false),
             Action::ExpectOtherCluster(time) => driver.expect_other_cluster(time),
             Action::ExpectSessions(unrestored) => driver.expect_sessions(unrestored),
+            Action::GiveUpLogs(processes) => {
+                let now = driver.clock.cluster_time();
+                driver.log.iter().for_each(|log| log.give_up(&processes, now));
+            }
             Action::NoteLackOfMembers(lacks) => driver.note_lack_of_members(lacks),
 
             Action::SendList(peer, id) => {
