@@ -9,7 +9,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, Redirect};
 use axum::{Router, routing::get, routing::post};
 use futures_util::{Stream, stream};
-use replica::{AuthUser, LoginSession, Replica, SameOriginLayer, Session, SessionLayer};
+use replica::{AuthUser, LoginSession, Replica, SameOriginLayer, SessionLayer};
 use tokio::sync::broadcast::{Sender, error::RecvError};
 
 const PAGE: &str = "<form method=post action=/login><input name=user><button>Log in</button></form>
@@ -64,7 +64,7 @@ async fn login(
     Ok(Redirect::to("/"))
 }
 
-async fn logout(session: Session) -> Redirect {
+async fn logout(LoginSession(session): LoginSession) -> Redirect {
     session.sign_out();
     Redirect::to("/")
 }

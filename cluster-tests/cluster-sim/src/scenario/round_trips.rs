@@ -53,6 +53,34 @@ pub(super) fn of_each_request(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Signed-in visitors get a new id on another node. The slowest renewal counts, with its read.
+// Tests rule login-rotates-id (D2).
+pub(super) fn of_a_renewal(cluster: &Cluster) -> Result<()> {
+    cluster.network.set_link(Link { delay: ROUND_TRIP / 2, ..Link::LAN });
+    cluster.form(3)?;
+    let mut slowest = Duration::ZERO;
+    for visitor in 0..VISITORS {
+        let id = cluster.call(0, async move |app| {
+            let session = app.replica.new_session();
+            session.sign_in(&format!("user{visitor}"))?;
+            session.save().await?;
+            session.id().context("the login has no id")
+        })??;
+        sleep(2 * ROUND_TRIP);
+        let began = Instant::now();
+        cluster.call(1, async move |app| {
+            let session = app.replica.open(id, None).await?;
+            session.renew();
+            anyhow::Ok(session.save().await?)
+        })??;
+        slowest = began.elapsed().max(slowest);
+    }
+    let round_trips = slowest.div_duration_f64(ROUND_TRIP);
+    let limit = if cluster.mode == Mode::AllToAll { 3.0 } else { 6.5 };
+    ensure!(round_trips <= limit + SLACK, "a renewal takes {round_trips:.2} round trips");
+    Ok(())
+}
+
 /// With a limit of sessions, a login needs the first owner, although another owner wrote last.
 // Tests rule fetch-without-keeping (N3).
 pub(super) fn of_a_limited_login(cluster: &Cluster) -> Result<()> {

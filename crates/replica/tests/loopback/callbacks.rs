@@ -27,6 +27,7 @@ fn site(node: &Replica) -> Router {
         .route("/saml/bob", post(async |session: Session| session.sign_in("bob")))
         .route("/saml/refused", post(refuses))
         .route("/saml/result", post(result))
+        .route("/saml/renew", post(async |session: Session| session.renew()))
         .route("/saml/logout", post(async |session: Session| session.sign_out()))
         .route("/paid", post(async |session: Session| session.push(NOTICES, "paid")))
         .route("/notices", get(notices))
@@ -65,6 +66,7 @@ async fn a_callback_ends_the_login_that_it_replaces() {
         for (path, user, reason) in [
             ("/saml/bob", "bob", EndReason::Rotated),
             ("/saml/result", "anonymous", EndReason::Rotated),
+            ("/saml/renew", "anonymous", EndReason::Rotated),
             ("/saml/logout", "nobody", EndReason::Logout),
         ] {
             let (node, app) = node("").await;
@@ -76,7 +78,7 @@ async fn a_callback_ends_the_login_that_it_replaces() {
             assert_eq!(open_tab.until_ended().await, Some(reason));
             assert!(!browser.cookies.contains_key("__Host-session-refresh"), "{login} {path}");
             assert_eq!(browser.ok(&app, "/whoami").await, user, "{login} {path}");
-            assert_eq!(browser.ok(&app, "/get?k=theme").await == "result", user == "anonymous");
+            assert_eq!(browser.ok(&app, "/get?k=theme").await == "result", path == "/saml/result");
             browser.ok(&app, "/logout").await;
             assert!(browser.cookies.is_empty(), "{browser:?}");
         }
@@ -185,5 +187,16 @@ async fn the_next_page_shows_the_message_of_a_payment_page_once() {
             assert_eq!(browser.ok(&app, "/whoami").await, user);
         }
         assert!(!browser.cookies.contains_key("__Host-session~guest"), "{user}");
+    }
+}
+
+#[tokio::test]
+async fn the_message_of_a_payment_page_outlasts_a_renewal_but_no_change_of_the_user() {
+    let (_node, app) = node("").await;
+    for (next, notices) in [("/renew", "paid"), ("/login?user=bob", "")] {
+        let mut browser = visited(&app, LOGINS[0]).await;
+        call_back(&mut browser, &app, "/paid").await;
+        browser.ok(&app, next).await;
+        assert_eq!(browser.ok(&app, "/notices").await, notices, "{next}");
     }
 }

@@ -117,6 +117,10 @@ impl ClientSession {
             {
                 working.discard();
             }
+            // A renewal replaces the login that the request cannot see, even with an empty session.
+            if spare.replaces_withheld(&working) && working.user().is_none() {
+                working.promise_id_for_renewal(|| session.repository().generate_id(None));
+            }
             (outcome.scope(working.plan.has_new_id), working.plan.step.is_sign_in())
         };
         let failure = self.commit_with_endings(scope).await.err();

@@ -208,7 +208,9 @@ impl<'r> SpareCookies<'r> {
         } else if has_signed_out || self.sent.anonymous.is_some() {
             reply.delete(CookieKind::Anonymous);
         }
-        if has_signed_out || self.guest().is_some() || self.replaces_withheld(working) {
+        // After a renewal, the user has yet to see its messages.
+        let is_guest_unused = self.guest().is_some() && working.guest.is_none();
+        if has_signed_out || is_guest_unused || self.replaces_withheld(working) {
             reply.delete(CookieKind::Guest);
         }
         if !is_from_spare {

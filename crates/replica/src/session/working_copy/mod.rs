@@ -245,6 +245,9 @@ impl WorkingCopy {
         lifetime: Lifetime,
     ) {
         let is_other = self.user().is_some_and(|present| *present != user);
+        if is_other {
+            self.guest = None;
+        }
         let default = if is_other { Attributes::Clear } else { Attributes::Keep };
         let attributes = attributes.unwrap_or(default);
         if attributes == Attributes::Clear {
@@ -346,6 +349,14 @@ impl WorkingCopy {
                 let user = self.user().cloned();
                 self.plan.promised_id.get_or_insert_with(|| generate(user.as_ref())).clone()
             }
+        }
+    }
+
+    /// Makes the next commit create a session, although the handler has stored nothing.
+    #[cfg(feature = "axum")]
+    pub(super) fn promise_id_for_renewal(&mut self, generate: impl FnOnce() -> SessionId) {
+        if self.plan.step == SessionAction::Keep && !self.done.has_signed_out {
+            self.next_id(|_| generate());
         }
     }
 
