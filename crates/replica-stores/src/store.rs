@@ -134,6 +134,9 @@ struct Deleted {
 impl ReplicaStore {
     /// A store on this node. Clones share it.
     ///
+    /// Create it before you await [`Replica::ready`]. Otherwise the node may found a cluster without a
+    /// quorum.
+    ///
     /// See the example of [`ReplicaStore`].
     #[must_use]
     pub fn new(replica: &Replica) -> Self {

@@ -43,7 +43,7 @@ impl Replica {
     /// # let text = format!("node.listen = '127.0.0.1:0'\n{cluster}");
     /// # let config = Config::from_toml(&text, ".")?;
     /// let replica = Replica::start(config).await?; // usually from `Config::from_env()?`
-    /// replica.ready().await; // optional
+    /// replica.ready().await; // optional; create a store of `replica-stores` first
     /// assert!(replica.health().is_ready());
     /// # Ok(()) }
     /// ```

@@ -166,6 +166,28 @@ pub(super) fn three_of_seven_restart(cluster: &Cluster) -> Result<()> {
     expect_service(cluster, &nodes[..3])
 }
 
+/// Three nodes stop in turn, and the last one has a later write. The other two start without it.
+// Tests rule log-keeps-list (G17).
+pub(super) fn restart_without_the_last(cluster: &Cluster) -> Result<()> {
+    cluster.keep_logs();
+    cluster.set_seeds(0..3);
+    let nodes = form(cluster, 3)?;
+    nodes[..2].iter().try_for_each(|node| retire(cluster, &[*node]))?;
+    send_one(cluster, nodes[2], "SET late write")?;
+    retire(cluster, &nodes[2..])?;
+    nodes[..2].iter().try_for_each(|node| cluster.start(*node))?;
+    sleep(STEP);
+    for &node in &nodes[..2] {
+        let reply = send_one(cluster, node, "GET late")?;
+        ensure!(reply.is_error("LOADING"), "without the last log, GET gets {reply}");
+    }
+    cluster.start(nodes[2])?;
+    cluster.await_health(RETURN_WITHIN + HEALS_WITHIN)?;
+    let reply = send_one(cluster, nodes[0], "GET late")?;
+    ensure!(reply.to_string() == "write", "GET gets {reply}");
+    expect_service(cluster, &nodes)
+}
+
 /// Four of six machines die, one after another.
 pub(super) fn six_become_two(cluster: &Cluster) -> Result<()> {
     keep_dead_in_dns(cluster);

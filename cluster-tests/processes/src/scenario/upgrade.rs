@@ -7,7 +7,7 @@ use protocol::wire::WIRE_VERSION_MIN;
 
 use super::load_test::{start_founders, wait_for_voters};
 use super::untouched_sessions::UntouchedSessions;
-use super::{LoadTest, Role, Scenario, ScenarioReport, ScenarioRun};
+use super::{LoadTest, Mode, Role, Scenario, ScenarioReport, ScenarioRun};
 use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
 use crate::compat::Release;
@@ -76,6 +76,14 @@ fn on_released_cluster(
     let released = release.program()?;
     let run = ScenarioRun { name: run.name.clone(), program: &released, ..*run };
     let mut cluster = run.prepare(NODES, setup)?;
+    // With a Redis port, the nodes serve only with a quorum. The other mode has the library alone.
+    if run.settings.mode == Mode::AllToAll {
+        for node in 0..NODES + setup.joining_later {
+            let socket = cluster.path(&format!("redis{node}"));
+            let port = ("REPLICA__RESP__LISTEN", format!("unix:{}", socket.display()));
+            cluster.set_variables(node, [port]);
+        }
+    }
     if setup.has_fixed_members {
         cluster.start_nodes(0..NODES)?;
         cluster.wait_until_connected()?;

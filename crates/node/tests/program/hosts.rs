@@ -53,3 +53,9 @@ fn the_last_of_three_is_recovered_and_restarts() {
 fn one_of_three_is_recovered_after_a_power_cut() {
     run("one_of_three_is_recovered_after_a_power_cut");
 }
+
+#[test]
+#[ignore = "needs user namespaces, unshare, ip, curl and redis-cli"]
+fn two_of_three_are_removed() {
+    run("two_of_three_are_removed");
+}

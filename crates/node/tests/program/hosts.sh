@@ -130,6 +130,9 @@ two_of_three_are_killed() {
 
 two_are_cut_apart() {
     form_two_fixed
+    wait_for grep -q 'this cluster has two members' n2.log
+    operate 2 status >status || true
+    grep -q 'n2 stops serving if the machine of n1' status || fail "status names no deciding member"
     cut_off 2
     wait_for answers 2 LOADING GET key
     wait_for answers 1 OK SET cart milk
@@ -153,6 +156,16 @@ the_deciding_member_is_removed() {
 
 the_other_member_is_recovered() {
     lose_the_deciding_member members recover --yes
+}
+
+two_of_three_are_removed() {
+    form_three
+    power_off 1
+    power_off 2
+    wait_for health_has 3 'members recover'
+    wait_for operate 3 members remove n1
+    serves 3 || wait_for operate 3 members remove n2
+    wait_for serves 3
 }
 
 the_last_of_three_is_recovered_and_restarts() {

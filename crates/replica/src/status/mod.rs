@@ -334,7 +334,7 @@ fn quorum_notice(quorum: &[String]) -> Option<String> {
     let [first, second] = quorum else { return None };
     Some(format!(
         "this cluster has two members, so {} stops serving if the machine of {} falls silent. To \
-         avoid that, add a third node anywhere, or set cluster.withdraw_when_split = false, with \
+         avoid that, add a node on any third machine, or set cluster.withdraw_when_split = false, with \
          which a split loses writes",
         second.escape_debug(),
         first.escape_debug()
