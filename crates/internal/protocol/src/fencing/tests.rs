@@ -454,6 +454,14 @@ fn starting_nodes_count_by_their_newest_list_and_founders_begin_a_new_one() {
 }
 
 #[test]
+fn a_node_that_is_cut_off_just_after_it_has_got_a_port_needs_its_quorum() {
+    let mut net = Net::of_library("ab");
+    net.fencing('b').handle_clients_without_tokens();
+    net.split(&["a", "b"]);
+    assert_eq!(net.serving(), "a");
+}
+
+#[test]
 fn a_forged_number_leaves_room_for_later_lists() {
     let mut net = Net::of("abc");
     let state = Some(MemberList::of_names(u64::MAX, "cba".chars().map(name)).into());

@@ -73,11 +73,18 @@ impl Voting {
             self.settle(side);
         } else if self.lack.is_some()
             && !self.is_binding()
+            && !self.lists_node_with_need(side)
             && side.is_first_that(ListStanding::Lacking)
         {
             self.seize(side, Vec::new());
             self.judge(side, now);
         }
+    }
+
+    /// True if this node has begun to need a quorum, and the list has yet to say so.
+    fn lists_node_with_need(&self, side: &Side<'_>) -> bool {
+        let around = side.around;
+        around.needs_quorum && self.state.iter().any(|state| state.settled.contains(&around.name))
     }
 
     /// Makes the members in reach the list, without a quorum.

@@ -401,7 +401,7 @@ impl Net {
             }
             Payload::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(Frame::Envelope(envelope)) => {
-                    self.handle(packet.to, packet.incarnation, envelope)
+                    self.handle(packet.to, packet.incarnation, envelope);
                 }
                 other => unreachable!("a node wrote {other:?}"),
             },
