@@ -131,8 +131,8 @@ two_of_three_are_killed() {
 two_are_cut_apart() {
     form_two_fixed
     wait_for grep -q 'this cluster has two members' n2.log
-    operate 2 status >status || true
-    grep -q 'n2 stops serving if the machine of n1' status || fail "status names no deciding member"
+    operate 2 status >printed || true
+    grep -q 'n2 stops serving if the machine of n1' printed || fail "status names no deciding member"
     cut_off 2
     wait_for answers 2 LOADING GET key
     wait_for answers 1 OK SET cart milk
