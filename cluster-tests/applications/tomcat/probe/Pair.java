@@ -31,7 +31,6 @@ import org.apache.catalina.startup.Tomcat;
 import org.apache.catalina.tribes.group.GroupChannel;
 import org.apache.catalina.tribes.membership.StaticMember;
 import org.apache.catalina.tribes.membership.StaticMembershipService;
-import org.apache.catalina.tribes.transport.ReplicationTransmitter;
 import org.apache.catalina.tribes.transport.nio.NioReceiver;
 import org.apache.tomcat.util.IntrospectionUtils;
 
@@ -240,11 +239,7 @@ final class Pair {
         receiver.setAddress(LOOPBACK);
         receiver.setPort(ports[self]);
         receiver.setAutoBind(0);
-        // By default, Tribes drops a message after 3 s, which a large value needs on a busy machine.
-        ReplicationTransmitter sender = new ReplicationTransmitter();
-        sender.getTransport().setTimeout(CLUSTER_TIMEOUT_MS);
         GroupChannel channel = new GroupChannel();
-        channel.setChannelSender(sender);
         channel.setMembershipService(membership);
         channel.setChannelReceiver(receiver);
         DeltaManager template = new DeltaManager();

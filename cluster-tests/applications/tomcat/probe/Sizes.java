@@ -18,10 +18,13 @@ final class Sizes {
     }
 
     void run() {
-        for (int bytes : List.of(LIMIT_BYTES, 2_000_000, 9_000_000)) {
+        for (int bytes : List.of(LIMIT_BYTES, 2_000_000)) {
             comparisons.differ("sizes: a value of " + bytes + " bytes", List.of("", bytes, bytes),
                     List.of(REFUSED, 3, 3), pair -> replace(pair, "fill:x:" + bytes));
         }
+        // DeltaManager can need over a minute for this one.
+        Probe.check("sizes: a value of 9000000 bytes",
+                () -> Probe.expect(List.of(REFUSED, 3, 3), replace(ours, "fill:x:9000000")));
         Probe.check("sizes: a call after the response has begun throws",
                 () -> Probe.expect(List.of(REFUSED, 3, 3), replace(ours, "commit fill:x:2000000")));
         Probe.check("sizes: the exception has the cause, and no listener is told", this::cause);
