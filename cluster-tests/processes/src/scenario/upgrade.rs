@@ -81,7 +81,7 @@ fn on_released_cluster(
         for node in 0..NODES + setup.joining_later {
             let socket = cluster.path(&format!("redis{node}"));
             let port = ("REPLICA__RESP__LISTEN", format!("unix:{}", socket.display()));
-            cluster.set_variables(node, [port]);
+            cluster.set_variables(node, [port, ("REPLICA__APP__CONTRACT", "true".to_owned())]);
         }
     }
     if setup.has_fixed_members {
