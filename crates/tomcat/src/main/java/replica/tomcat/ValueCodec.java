@@ -51,7 +51,8 @@ final class ValueCodec {
 
             @Override
             protected Object replaceObject(Object part) {
-                return part == null ? null : passwords.apply(headers.apply(visitor.apply(part)));
+                Object visited = part == null ? null : visitor.apply(part);
+                return visited == null ? null : passwords.apply(headers.apply(visited));
             }
         }) {
             output.writeObject(value);
