@@ -122,9 +122,12 @@ pub(super) fn scale_in_and_restarts(cluster: &Cluster) -> Result<()> {
 /// Anonymous sessions fill the nodes, which evict them already. Half of the nodes stop for good.
 pub(super) fn scale_in_while_evicting(cluster: &Cluster) -> Result<()> {
     let users = form(cluster, 0)?;
-    while total(cluster, "evicted")? < 100 {
-        visit(cluster, cluster.any_running(), 100, 16_000)?;
-        sleep(SECOND / 10);
+    // Each node judges by its own evictions.
+    for node in 0..6 {
+        while cluster.status(node)?.counters["evicted"] == 0 {
+            visit(cluster, cluster.any_running(), 100, 16_000)?;
+            sleep(SECOND / 10);
+        }
     }
     stop_cleanly(cluster, &shuffled(0..6)[..3])?;
     cluster.await_health(HEALS_WITHIN)?;
