@@ -1,4 +1,4 @@
-//! The simulator itself. `.ci/run` runs all scenarios, more storms and the mutants.
+//! The simulator itself. `cargo x ci simulate` runs all scenarios, more storms and the mutants.
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 use std::process::{Command, Output};
