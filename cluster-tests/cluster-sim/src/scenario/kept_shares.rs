@@ -122,12 +122,15 @@ pub(super) fn scale_in_and_restarts(cluster: &Cluster) -> Result<()> {
 /// Anonymous sessions fill the nodes, which evict them already. Half of the nodes stop for good.
 pub(super) fn scale_in_while_evicting(cluster: &Cluster) -> Result<()> {
     let users = form(cluster, 0)?;
-    // Each node judges by its own evictions.
+    // Each node judges by its own evictions, and only while it has a shard above 75 %.
     for node in 0..6 {
-        while cluster.status(node)?.counters["evicted"] == 0 {
-            visit(cluster, cluster.any_running(), 100, 16_000)?;
-            sleep(SECOND / 10);
-        }
+        let is_flooded = || {
+            visit(cluster, node, 50, 16_000).ok()?;
+            let status = cluster.status(node).ok()?;
+            (status.counters["evicted"] > 0 && 4 * status.bytes > 3 * status.bytes_max)
+                .then_some(())
+        };
+        wait_for_within("the node is flooded", HEALS_WITHIN, SECOND / 10, is_flooded)?;
     }
     stop_cleanly(cluster, &shuffled(0..6)[..3])?;
     cluster.await_health(HEALS_WITHIN)?;
