@@ -12,6 +12,7 @@ site_with_accounts() {
     # The tests hash hundreds of passwords.
     printf '[profile.dev.package.argon2]\nopt-level = 2\n' >>Cargo.toml
     rust_blocks docs/use/accounts.md >src/main.rs
+    cp "$repo"/docs/use/examples/{passwords,oauth}.rs src
     test_accounts
     cargo clippy --all-targets -- -D warnings
     accounts_outlive_a_node all-to-all
@@ -21,7 +22,7 @@ site_with_accounts() {
 
 test_accounts() {
     mkdir -p tests/site
-    cp "$repo"/scripts/accounts/*.rs tests/site
+    cp "$repo"/scripts/accounts/*.rs src/{passwords,oauth}.rs tests/site
     {
         sed 's|// Add your other routes here.|.merge(orders::routes()).merge(admin::routes()).merge(handlers::routes(db.clone()))|' \
             src/main.rs

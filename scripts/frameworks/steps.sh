@@ -90,11 +90,11 @@ add_site() {
         ;;
     salvo)
         cargo add salvo@~1.1 --no-default-features --features server,server-handle,http1,tower-compat
-        block docs/use/frameworks.md 'use salvo'
+        cat "$repo/docs/use/examples/salvo.rs"
         ;;
     poem)
         cargo add poem@~3.1 --features tower-compat
-        block docs/use/frameworks.md 'use poem'
+        cat "$repo/docs/use/examples/poem.rs"
         ;;
     socketio)
         cargo add socketioxide@0.18
