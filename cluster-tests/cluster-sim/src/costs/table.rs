@@ -151,13 +151,13 @@ pub(super) const ROWS: [Row; 22] = [
     Row {
         name: "two-first-crash",
         group: TWO_NODES,
-        title: "the same with the one that decides",
+        title: "the same with the tie-breaker",
         tell: |cluster| stories::one_of_two_crashes(cluster, true),
     },
     Row {
         name: "two-cut",
         group: TWO_NODES,
-        title: "they are cut apart",
+        title: "the network between them fails",
         tell: |cluster| cut_one_off(cluster, 2, Routing::Healthy, LONG),
     },
     Row {
@@ -168,7 +168,7 @@ pub(super) const ROWS: [Row; 22] = [
     },
     Row {
         name: "mistyped-seed",
-        group: "A slip",
+        group: "A mistake",
         title: "a rollout with a mistyped seed",
         tell: |cluster| Ok(stories::mistyped_seed(cluster, 3)?.0),
     },
