@@ -29,9 +29,10 @@ securityContext: {}
 volumeMounts: []
 # Changes to its probes, such as {timeoutSeconds: 3}. If it embeds the node, it has ten minutes to answer
 # /live, and is ready by /health, which guards a rollout. If your readiness probe asks something else,
-# the startup probe waits for /health instead, for a day or more, and a pod that has withdrawn in a
-# network split stays in the Service. If you replace both, your readiness probe must report the health
-# of the node. Beside a sidecar, the application is ready when its port is open, and has no other probe.
+# the startup probe waits for /health instead, for a day or more, and a pod that has stopped serving
+# in a network split stays in the Service. If you replace both, your readiness probe must report the
+# health of the node. Beside a sidecar, the application is ready when its port is open, and has no
+# other probe.
 startupProbe: {}
 readinessProbe: {}
 livenessProbe: {}

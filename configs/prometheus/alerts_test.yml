@@ -79,7 +79,7 @@ tests:
           - exp_labels: {instance: alone, kind: few_copies}
             exp_annotations:
               summary: "alone reports few_copies: its /health says what to do"
-  # One withdrawal of two minutes, and a short one.
+  # One node stops serving for two minutes, and another only briefly.
   - interval: 15s
     input_series:
       - {series: 'replica_risk{instance="bad", kind="withdrawn"}', values: 0 1x7 0x5}

@@ -9,7 +9,7 @@
 # A container loses its network when the owner of that network restarts. So the owner is neither the
 # node nor the application, but an idle container, as in a pod of Kubernetes. If you restart a pod,
 # restart its node and its application afterwards. After a reboot, Docker may start them before
-# their pod and give up, so run `up -d` at each boot.
+# their pod and not try again, so run `up -d` at each boot.
 
 x-pod: &pod
   image: "${POD_IMAGE:-busybox:stable}"

@@ -16,7 +16,7 @@ use crate::process::Process;
 use crate::warnings;
 
 /// In `/health` and the log of a node that has withdrawn.
-pub(crate) const WITHDRAWN: &str = "this node has withdrawn";
+pub(crate) const WITHDRAWN: &str = "this node has stopped serving";
 
 /// The side that serves may be unready for this long while its members change.
 const UNREADY_MAX: Duration = Duration::from_secs(5);

@@ -228,7 +228,7 @@ fn status_text(status: &Value) -> String {
     ];
     if let [first, ..] = items(&status["quorum"]) {
         let members = comma_list(&status["quorum"]);
-        lines.push(format!("quorum    of {members} ({} breaks a tie)", text(first)));
+        lines.push(format!("quorum    of {members} ({} is the tie-breaker)", text(first)));
     }
     if let Value::String(notice) = &status["quorum_notice"] {
         lines.push(format!("note      {notice}"));

@@ -134,8 +134,8 @@ struct Deleted {
 impl ReplicaStore {
     /// A store on this node. Clones share it.
     ///
-    /// Create it before you await [`Replica::ready`]. Otherwise the node may found a cluster without a
-    /// quorum.
+    /// Create it before you await [`Replica::ready`]. Otherwise the node may bootstrap a cluster
+    /// without a quorum.
     ///
     /// See the example of [`ReplicaStore`].
     #[must_use]

@@ -48,7 +48,7 @@ impl Replica {
     /// # Ok(()) }
     /// ```
     ///
-    /// The node finds the other nodes, joins their cluster or founds a new one with them, and
+    /// The node finds the other nodes, joins their cluster or bootstraps a new one with them, and
     /// catches up. Requests wait until the node is a member, but only in its first 15 s.
     /// [`ready`](Self::ready) completes when it serves every session without help.
     ///

@@ -58,7 +58,7 @@ pub(super) fn one_of_three(cluster: &Cluster) -> Result<()> {
     cluster.start(0)?;
     sleep(RETURN_WITHIN + HEALS_WITHIN);
     let (health, log) = (cluster.status(0)?.health, warnings::take());
-    for words in ["more seeds are silent", "cluster.expect = 1", "members recover"] {
+    for words in ["more seeds are unreachable", "cluster.expect = 1", "members recover"] {
         ensure!(health.contains(words) && log.contains(words), "/health: {health}; log: {log}");
     }
     cluster.start(1)?;

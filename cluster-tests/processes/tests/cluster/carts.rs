@@ -143,7 +143,7 @@ fn the_last_node_goes_on_if_the_ports_of_the_others_are_closed() {
     site.cluster.kill_together(&[1, 2]).unwrap();
     let is_alone = || {
         site.expect(0, "SET cart 1", "OK");
-        assert!(!site.health(0).contains("withdrawn"), "{}", site.health(0));
+        assert!(!site.health(0).contains("stopped serving"), "{}", site.health(0));
         members(&site.cluster.status(0).unwrap()).len() == 1
     };
     wait_until("the node goes on as a cluster of its own", is_alone).unwrap();

@@ -194,7 +194,7 @@ fn withdrawn_survivor() -> Cluster {
         if let Ok(mut visitor) = Client::logged_in(cluster.http(0), "ada") {
             visitor.get(cluster.http(2), "/count").unwrap();
         }
-        health(&cluster, 2).contains("withdrawn")
+        health(&cluster, 2).contains("stopped serving")
     })
     .unwrap();
     cluster.kill_together(&[0, 1]).unwrap();
@@ -220,7 +220,7 @@ fn a_withdrawn_node_names_the_missing_nodes_and_returns_once_they_are_removed() 
     }
     cluster.operate(2, &["members", "remove", "n1"]).unwrap();
     wait_until("only n2 is missing", || !health(&cluster, 2).contains("n1 at")).unwrap();
-    assert!(health(&cluster, 2).contains("withdrawn"));
+    assert!(health(&cluster, 2).contains("stopped serving"));
     cluster.operate(2, &["members", "remove", "n2"]).unwrap();
     wait_until_ready(&cluster, 2);
 }

@@ -110,7 +110,10 @@ impl Healing {
 
 /// The group of a new cluster.
 pub(crate) fn without_members(known: &Knowledge) -> NewGroup {
-    tracing::info!("founding a cluster; {} other nodes are in reach", known.reached_nodes().len());
+    tracing::info!(
+        "bootstrapping a cluster; {} other nodes are reachable",
+        known.reached_nodes().len()
+    );
     let origin =
         Origin::Founding { copies: known.settings.configured, wire_version: WIRE_VERSION_MIN };
     NewGroup { highest: highest_index(known), origin }

@@ -233,37 +233,39 @@ fn waits_for(known: &Knowledge, joining: &Joining, obstacle: Option<&Obstacle>) 
             format!("waiting for the cluster to elect a leader{missing}")
         }
         Some(Obstacle::Evidence(evidence)) => {
-            format!("looking for a cluster, and founding none: {evidence}{missing}")
+            format!("looking for a cluster, and not bootstrapping one: {evidence}{missing}")
         }
         Some(Obstacle::TooFewNodes) => format!(
             "waiting for nodes: {answered} of {expect} are up{missing}; start more nodes, or lower \
              cluster.expect"
         ),
         Some(Obstacle::NotAtSeeds) => format!(
-            "looking for a cluster, and founding none: this node finds neither itself nor another \
-             node at its seeds{missing}. {FOUND_BY_HAND}"
+            "looking for a cluster, and not bootstrapping one: this node finds neither itself nor \
+             another node at its seeds{missing}. {FOUND_BY_HAND}"
         ),
         Some(Obstacle::Outnumbered) => format!(
-            "looking for a cluster, and founding none: more seeds are silent than nodes are \
-             up{missing}. {FOUND_BY_HAND}"
+            "looking for a cluster, and not bootstrapping one: more seeds are unreachable than \
+             nodes are up{missing}. {FOUND_BY_HAND}"
         ),
         Some(Obstacle::NoQuorum) => format!(
-            "looking for a cluster, and founding none: over a third of the seeds are \
-             silent{missing}. {FOUND_BY_HAND}"
+            "looking for a cluster, and not bootstrapping one: over a third of the seeds are \
+             unreachable{missing}. {FOUND_BY_HAND}"
         ),
         Some(Obstacle::Silence) => format!(
-            "looking for a cluster before founding one, for up to cluster.return_within{missing}"
+            "looking for a cluster before bootstrapping one, for up to \
+             cluster.return_within{missing}"
         ),
         Some(Obstacle::Stopping | Obstacle::Searching | Obstacle::LowerName) | None => {
-            format!("looking for a cluster before founding one{missing}")
+            format!("looking for a cluster before bootstrapping one{missing}")
         }
     })
 }
 
 /// The two ways out for a node that may be cut off from a running cluster.
-const FOUND_BY_HAND: &str = "If a cluster runs, correct cluster.seeds, DNS or the firewall. If none \
-                             runs, found one with `replica-node members recover --yes`, or set \
-                             cluster.expect = 1, which seeds that list only ready nodes need";
+const FOUND_BY_HAND: &str = "If a cluster runs, correct cluster.seeds, DNS or the firewall. If \
+                             none runs, bootstrap one with `replica-node members recover --yes`, \
+                             or set cluster.expect = 1, which is required if the seeds list only \
+                             ready nodes";
 
 /// Returns a message if too few voters answer to change the membership.
 fn stuck_membership(voters: &[MemberName], silent: &[MemberName]) -> Option<String> {

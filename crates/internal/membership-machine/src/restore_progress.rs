@@ -64,8 +64,8 @@ impl RestoreProgress {
     pub(crate) fn refusal(&self) -> String {
         format!(
             "the nodes wait for the session logs of {}. A recovery would not bring back the {} \
-             sessions that are set aside, so their users would be signed out. Start these nodes \
-             with their persistence.dir, or run `replica-node restore --yes`, {RISK}",
+             sessions that wait to be restored, so their users would be signed out. Start these \
+             nodes with their persistence.dir, or run `replica-node restore --yes`, {RISK}",
             self.missing_names().join(", "),
             self.sessions
         )

@@ -175,7 +175,7 @@ impl Participant<'_> {
     fn handle_silence(&mut self) {
         let was_in_cutover = self.cutover.is_some();
         if was_in_cutover {
-            tracing::debug!("move: the Redis fell silent in a cutover, so the phase is in doubt");
+            tracing::debug!("move: the Redis is unreachable in a cutover, so the phase is unknown");
         }
         self.migration.update(|state| {
             state.redis = Contact::Silent;

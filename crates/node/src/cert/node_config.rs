@@ -128,7 +128,7 @@ impl fmt::Display for NodeConfig<'_> {
         } else if self.is_alone() {
             writeln!(
                 f,
-                "# This node founds a cluster alone. Other nodes use its address as their seed.\n\
+                "# This node bootstraps a cluster alone. Other nodes use its address as a seed.\n\
                  # List them here too, so that this node looks for them after a restart.\n\
                  seeds = []"
             )?;
@@ -138,7 +138,7 @@ impl fmt::Display for NodeConfig<'_> {
                 f,
                 "# Addresses through which nodes find each other; the same on every node.\n\
                  seeds = [{}]\n\
-                 # Number of nodes that must be running before they found a cluster.\n\
+                 # Number of nodes that must be running before they bootstrap a cluster.\n\
                  expect = {}",
                 seeds.join(", "),
                 seeds.len(),

@@ -135,7 +135,9 @@ async fn give_up_on_other_members(args: &OperateArgs, status: &Value) {
     let peers = items(&status["members"]).iter().filter(|peer| peer["name"] != status["name"]);
     for error in join_all(peers.map(give_up)).await.into_iter().filter_map(Result::err) {
         let problem = error.to_string().replace(char::is_control, " ");
-        eprintln!("a member may stay withdrawn; repeat the command with --node for it ({problem})");
+        eprintln!(
+            "a member may not resume serving; repeat the command with --node for it ({problem})"
+        );
     }
 }
 

@@ -66,5 +66,5 @@ pub(super) fn restore_text(restore: &Value) -> Option<String> {
             text(&restore["wait_s"])
         )
     };
-    Some(format!("{state}; {} copies of sessions are set aside", text(&restore["sessions"])))
+    Some(format!("{state}; {} copies of sessions wait to be restored", text(&restore["sessions"])))
 }

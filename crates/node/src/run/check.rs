@@ -116,6 +116,6 @@ fn others(cluster: &ClusterSection) -> String {
     };
     match cluster.expect {
         1 => seeds,
-        expect => format!("{seeds}\n  expects  {expect} nodes to found a cluster"),
+        expect => format!("{seeds}\n  expects  {expect} nodes to bootstrap a cluster"),
     }
 }

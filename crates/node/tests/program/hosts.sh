@@ -125,7 +125,7 @@ two_of_three_are_killed() {
         serves 3 || fail "the third node does not serve"
         ((SECONDS < 2 * PATIENCE_SECONDS)) || fail "the list keeps the killed nodes"
     done
-    ! grep -q 'has withdrawn' n3.log || fail "the third node has withdrawn"
+    ! grep -q 'has stopped serving' n3.log || fail "the third node has withdrawn"
 }
 
 two_are_cut_apart() {

@@ -173,7 +173,7 @@ fn a_node_with_a_new_secret_founds_a_cluster_only_for_an_operator() {
     let _old = start(&mut node(&new_secret(), &seeds[..1], seeds[0]));
     let secret = new_secret();
     let new = Process::start(&mut node(&secret, &seeds, seeds[1])).unwrap();
-    new.wait_for_error("founding none: another cluster runs at its seeds").unwrap();
+    new.wait_for_error("not bootstrapping one: another cluster runs at its seeds").unwrap();
     process::run(&mut operate(&secret, seeds[1], &["members", "recover", "--yes"])).unwrap();
     wait_until_ready(&new);
 }
@@ -194,7 +194,7 @@ fn a_log_with_another_key_is_set_aside_only_for_an_operator() {
 
     let secret = new_secret();
     let new = Process::start(&mut node_with(&secret)).unwrap();
-    new.wait_for_error("founding none: its session log in persistence.dir has another key")
+    new.wait_for_error("not bootstrapping one: its session log in persistence.dir has another key")
         .unwrap();
     assert_eq!(log(), old_log);
     process::run(&mut operate(&secret, address, &["members", "recover", "--yes"])).unwrap();

@@ -35,8 +35,8 @@ pub(super) fn read(checker: &mut Checker<'_>) -> Option<ClusterSection> {
     let seeds = checker.texts(SEEDS);
     let members = if fixed.is_empty() {
         let example = if checker.has_files() {
-            "seeds = [\"host:7001\", …] to [cluster]; with seeds = [] this node founds a cluster \
-             alone"
+            "seeds = [\"host:7001\", …] to [cluster]; with seeds = [] this node bootstraps a \
+             cluster alone"
         } else {
             "REPLICA__CLUSTER__SEEDS: a DNS name of all nodes, or their addresses with commas"
         };
@@ -135,8 +135,8 @@ fn expect(
     } else if needs_majority && expect.saturating_mul(2) <= seeds {
         let other = format!("the {seeds} addresses in cluster.seeds");
         let relation = "is not more than half of";
-        let remedy = "two halves could each found a cluster; set it to the number of nodes that \
-                      start together";
+        let remedy = "two halves could each bootstrap a cluster; set it to the number of nodes \
+                      that start together";
         checker.refuse(EXPECT, Fault::Contradiction { relation, other, remedy });
     }
     Some(expect)

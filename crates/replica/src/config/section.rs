@@ -44,24 +44,25 @@ pub struct NodeSection {
 pub struct ClusterSection {
     /// The cluster name. Certificates of other clusters are refused.
     pub name: ClusterName,
-    /// Addresses of nodes with which to join or found a cluster. Empty if this node founds one
-    /// alone. Unused if the configuration fixes the members.
+    /// Addresses of nodes with which to join or bootstrap a cluster. Empty if this node bootstraps
+    /// one alone. Unused if the configuration fixes the members.
     pub seeds: Vec<Address>,
-    /// Number of nodes that must be present to found a cluster; more than half of the nodes that
-    /// start together. It is 1 if it is not set, and the seeds then decide.
+    /// Number of nodes that must be present to bootstrap a cluster; more than half of the nodes
+    /// that start together. It is 1 if it is not set, and the seeds then decide.
     pub expect: usize,
     /// False if `expect` is the default. Even 1 changes when a node founds a cluster.
     pub(crate) is_expect_set: bool,
     /// Largest number of Raft voters: 1, 3 or 5.
     pub voters: usize,
-    /// A voter that is silent for this time is replaced.
+    /// A voter that is unreachable for this time is replaced.
     pub voter_replace_after: Duration,
     /// How long a crashed member may take to return with its sessions.
     pub return_within: Duration,
     /// Behaviour of a node that does not reach a majority of the members.
     pub without_majority: WithoutMajority,
-    /// Whether a node leaves the load balancer when its visitors prove that a larger side of a split
-    /// serves them. With a Redis port or a store, it also does without a quorum.
+    /// Whether a node stops serving, and so leaves the load balancer, when its visitors' cookies
+    /// prove that a larger side of a network partition serves them. A node with a Redis port or a
+    /// store also stops serving while it has no quorum.
     pub withdraw_when_split: bool,
     /// Names and addresses of all members, including this node, if the configuration fixes them.
     /// Empty if they are agreed at run time.
@@ -80,8 +81,8 @@ impl ClusterSection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WithoutMajority {
-    /// Accept writes, unless the node [withdraws](ClusterSection::withdraw_when_split). With the
-    /// library alone, both halves of a network partition may accept writes.
+    /// Accept writes, unless the node [stops serving](ClusterSection::withdraw_when_split). With
+    /// the library alone, both halves of a network partition may accept writes.
     Serve,
     /// Refuse writes and report it on `/health`. Only one side of a network partition accepts
     /// writes.

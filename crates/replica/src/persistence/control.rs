@@ -326,11 +326,11 @@ impl State {
         }
         let LogReport { unrestored, sessions, missing, is_established, .. } = self.own.report();
         let stage = if self.own.sessions_to_read().is_some() {
-            "reading the sessions that were set aside"
+            "reading the sessions that wait to be restored"
         } else if self.own.is_spreading() {
             "spreading the sessions to their owners"
         } else if self.own.summary().set_aside().next().is_none() {
-            "no sessions are set aside"
+            "no sessions wait to be restored"
         } else if self.own.list_id().is_none() {
             "waiting for a stable view"
         } else if *sessions == 0 {

@@ -196,7 +196,7 @@ impl OpenLog {
         match verdict {
             Verdict::Keep => tracing::debug!(sessions, "restore: keeping the sessions of the log"),
             Verdict::SetAside(id) => {
-                tracing::debug!(sessions, "restore: setting the sessions of the log aside");
+                tracing::debug!(sessions, "restore: the sessions of the log wait for other logs");
                 writer.set_sessions_aside(id, &stores);
             }
             // The other nodes may well be running.
@@ -328,7 +328,7 @@ fn find(folder: &Folder, keys: &TokenKeys, options: &Options, now: Time) -> Fold
             let (disk, effect) = if matches!(why, Unreadable::Key) {
                 (Disk::Foreign, "the sessions on disk are not restored")
             } else {
-                (Disk::Unread, "a session log is set aside, and its sessions are not restored")
+                (Disk::Unread, "a session log is not loaded, and its sessions are not restored")
             };
             let mut notice = format!("{effect}: {path:?} {why}");
             if let Unreadable::Io(error) = &why

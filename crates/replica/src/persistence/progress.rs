@@ -10,7 +10,7 @@ use session::Time;
 pub struct RestoreStatus {
     /// True while nodes restore sessions, or find out whether they can.
     pub is_running: bool,
-    /// Copies of sessions that are set aside.
+    /// Copies of sessions that wait to be restored.
     pub sessions: u64,
     /// The nodes whose logs are missing.
     pub missing_logs: Vec<String>,

@@ -43,8 +43,9 @@ impl SetAside {
             let written = write_file(*id, folder, keys, records.iter().cloned());
             if let Err(error) = &written {
                 tracing::error!(
-                    "cannot set the sessions aside ({error}), so they wait in memory and do not \
-                     survive another stop; give persistence.dir a writable disk with free space"
+                    "cannot save the sessions that wait to be restored ({error}), so they stay in \
+                     memory and do not survive another stop; give persistence.dir a writable disk \
+                     with free space"
                 );
             }
             written.is_err()

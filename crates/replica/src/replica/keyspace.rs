@@ -48,7 +48,7 @@ pub enum PortRisk {
     /// This port would pass commands to a Redis that lacks the keys.
     #[error(
         "resp.move_from would hide the keys that the cluster has; use resp.move_to to move them to \
-         the Redis, or set resp.move_from on all nodes to give them up"
+         the Redis, or set resp.move_from on all nodes to abandon them"
     )]
     HidesKeys,
     /// The counterpart of `HidesKeys`, on the nodes that go on serving.

@@ -67,8 +67,8 @@ impl Replica {
     /// and then ends nothing; such a tool runs `replica-node sessions end` instead.
     ///
     /// # Errors
-    /// As for [`sessions_of`](Self::sessions_of). A node that has withdrawn in a network split ends
-    /// nothing, and is unavailable too. If the error is
+    /// As for [`sessions_of`](Self::sessions_of). A node that has stopped serving in a network
+    /// split ends nothing, and is unavailable too. If the error is
     /// [`CommitError::Unknown`](crate::CommitError::Unknown), the sessions may have ended. In any
     /// case, you can call it again.
     pub async fn end_all(&self, user: &str) -> Result<EndedAll> {

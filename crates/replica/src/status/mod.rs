@@ -72,10 +72,10 @@ pub struct Status {
     pub voters: Vec<String>,
     /// The Raft leader, if known.
     pub leader: Option<String>,
-    /// The members that count for a quorum. Of exact halves, the one with the first of them serves.
-    /// Empty unless a member in reach has a store or a Redis port.
+    /// The quorum's member list. The first member is the tie-breaker: if the cluster splits into
+    /// exact halves, its half serves. Empty unless a reachable member has a store or a Redis port.
     pub quorum: Vec<String>,
-    /// What the loss of one machine costs, if only two members count.
+    /// What the loss of one machine costs, if the quorum's member list has only two members.
     pub quorum_notice: Option<String>,
     /// Why Raft is not running on this node, although it should be.
     pub raft_problem: Option<String>,
@@ -333,9 +333,9 @@ impl MemberStatus {
 fn quorum_notice(quorum: &[String]) -> Option<String> {
     let [first, second] = quorum else { return None };
     Some(format!(
-        "this cluster has two members, so {} stops serving if the machine of {} falls silent. To \
-         avoid that, add a node on any third machine, or set cluster.withdraw_when_split = false, with \
-         which a split loses writes",
+        "this cluster has two members, so {} stops serving if the machine of {} becomes \
+         unreachable. To avoid that, add a node on any third machine, or set \
+         cluster.withdraw_when_split = false, with which a split loses writes",
         second.escape_debug(),
         first.escape_debug()
     ))

@@ -221,7 +221,7 @@ fn invalid_members_are_reported() {
     assert_eq!(
         members(""),
         "cluster.seeds is missing; add seeds = [\"host:7001\", …] to [cluster]; \
-         with seeds = [] this node founds a cluster alone"
+         with seeds = [] this node bootstraps a cluster alone"
     );
     assert_eq!(
         members("n1 = \"A:1\", n2 = \"a:1\""),
@@ -269,8 +269,8 @@ fn members_are_fixed_or_found_by_seeds() {
     assert_eq!(
         seeds("seeds = [\"a:1\", \"b:1\"], expect = 1, without_majority = \"refuse\"").unwrap_err(),
         "configuration: cluster.expect = 1 is not more than half of the 2 addresses in \
-         cluster.seeds; two halves could each found a cluster; set it to the number of nodes that \
-         start together"
+         cluster.seeds; two halves could each bootstrap a cluster; set it to the number of nodes \
+         that start together"
     );
     assert_eq!(
         seeds("seeds = [\"a:0\"], expect = 1").unwrap_err(),
@@ -314,7 +314,7 @@ fn missing_keys_are_shown_with_an_example() {
          the other nodes (for a new cluster, the output of `replica-node secret`), or cluster.name \
          for certificate files\n\
          configuration: cluster.seeds is missing; add seeds = [\"host:7001\", …] to \
-         [cluster]; with seeds = [] this node founds a cluster alone"
+         [cluster]; with seeds = [] this node bootstraps a cluster alone"
     );
     let with_files = read("tls.cert = 'n1.pem'").unwrap_err();
     assert_eq!(with_files.problems()[0].key(), "cluster.name");

@@ -150,7 +150,7 @@ async fn a_node_with_a_damaged_log_says_so_and_serves() {
     let node = local(dir.path()).await;
     until_health_says(
         &node,
-        "ok, but a session log is set aside, and its sessions are not restored",
+        "ok, but a session log is not loaded, and its sessions are not restored",
     )
     .await;
     Visitors::arrive(&app(&node)).await.find_all([&app(&node)]).await;

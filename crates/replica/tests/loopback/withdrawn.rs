@@ -50,7 +50,7 @@ impl Split {
             loop {
                 let session = signed_in(&self.higher, "visitor").await;
                 self.lower.open_for_login(session.id().unwrap(), session.token().as_deref()).await;
-                if self.lower.status().health.contains("withdrawn") {
+                if self.lower.status().health.contains("stopped serving") {
                     return;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -180,7 +180,7 @@ async fn end_all_and_end_one_are_refused_end_nothing_and_leave_the_cookies() {
         split.withdraw().await;
         let answer = ada.clone().get(&refused, "/").await;
         assert_eq!((answer.status().as_u16(), set_cookies(&answer)), (503, 0), "{answer:?}");
-        assert!(answer.body().contains("withdrawn"), "{answer:?}");
+        assert!(answer.body().contains("stopped serving"), "{answer:?}");
         for device in [&ada, &other_device] {
             assert_eq!(device.clone().get(&app(node), "/whoami").await.body(), "ada");
         }

@@ -222,8 +222,8 @@ fn by_default_a_node_that_may_be_cut_off_from_most_nodes_founds_nothing() {
         (vec![NoSuchName], &[][..], "neither itself nor another"),
         (vec![Fails], &[], "neither itself nor another"),
         (vec![Lists(vec![Closed, Closed])], &[], "neither itself nor another"),
-        (vec![Lists(vec![at("b"), Silent, Silent])], &[], "more seeds are silent"),
-        (vec![Lists(vec![at("b")]), Fails, Fails], &[], "more seeds are silent"),
+        (vec![Lists(vec![at("b"), Silent, Silent])], &[], "more seeds are unreachable"),
+        (vec![Lists(vec![at("b")]), Fails, Fails], &[], "more seeds are unreachable"),
         (vec![Lists(vec![at("b"), at("c"), Silent, Silent, Silent])], &["c"], "more seeds"),
     ] {
         let mut node = start_by_default(&lookups, reached, false);

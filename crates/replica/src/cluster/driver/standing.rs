@@ -38,17 +38,17 @@ pub(crate) fn withdrawn_message(
         "run `replica-node members recover --yes` on it"
     };
     let returns = if reason == UnavailableReason::Withdrawn {
-        ", or at most two minutes after their last sign (cluster.withdraw_when_split)"
+        ", or at most two minutes after the last cookie from them (cluster.withdraw_when_split)"
     } else if needs_majority {
         " or their replacements (cluster.without_majority = \"refuse\")"
     } else if has_fixed_members {
         " (cluster.withdraw_when_split)"
     } else {
-        ", or 10 s after the seeds have dropped them (cluster.withdraw_when_split)"
+        ", or 10 s after the seeds no longer list them (cluster.withdraw_when_split)"
     };
     format!(
         "{reason}{missing}: open the UDP port between the nodes, or correct {addresses}. This node \
-         returns when it reaches the others{returns}. If they are dead, {if_dead}"
+         serves again when it reaches the others{returns}. If they are dead, {if_dead}"
     )
 }
 
@@ -226,7 +226,7 @@ impl Driver {
             Some(reason) => {
                 tracing::error!("{}", withdrawn_message(reason, &[], self.peers.is_fixed()));
             }
-            None => tracing::info!("this node is no longer withdrawn"),
+            None => tracing::info!("this node has resumed serving"),
         }
     }
 
@@ -289,7 +289,7 @@ impl Driver {
     fn publish_fencing(&self, machine: &Fencing, now: Time) {
         let state = &machine.report().state;
         if *self.standing.list.borrow() != *state {
-            tracing::trace!("the members that count: {state:?}");
+            tracing::trace!("the quorum's member list: {state:?}");
             self.standing.list.send_replace(state.clone());
         }
         self.standing.has_side.store(machine.proofs.side(now).is_some(), Ordering::Relaxed);

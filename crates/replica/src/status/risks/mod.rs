@@ -71,7 +71,8 @@ pub enum RiskKind {
     NoRoom,
     /// A stop should wait: sessions are moving, or a node does not answer.
     Unsettled,
-    /// The network is split, and a larger side serves the visitors. This node is not ready.
+    /// This node has stopped serving and is not ready, because it has no quorum, or because a larger
+    /// side of a network partition serves the visitors.
     Withdrawn,
 }
 
