@@ -47,8 +47,8 @@ const fn histogram(name: &'static str, help: &'static str, values: Values) -> Me
 const METRICS: &[Metric] = &[
     gauge(
         "replica_health",
-        "1 for the state that this node is in, and 0 for the other states. Load balancers may use \
-         a node that is `ready` or `degraded`. `GET /health` explains the state.",
+        "1 for this node's state, and 0 for the others. Load balancers may use a node that is \
+         `ready` or `degraded`.",
         By("state", |status| {
             ["starting", "unhealthy", "ready", "degraded", "draining"]
                 .map(|state| (state, f64::from(state == status.state)))
@@ -57,8 +57,8 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_risk",
-        "1 while this node detects a problem of this kind that endangers sessions, otherwise 0. \
-         `GET /health` gives the cause and the remedy.",
+        "1 while this node detects this kind of danger to sessions. `GET /health` gives the cause \
+         and the remedy.",
         By("kind", |status| {
             let has = |kind| status.risks.iter().any(|risk| risk.kind == kind);
             let kinds = RiskKind::VARIANTS.iter().filter(|kind| !kind.concerns_stop());
@@ -67,7 +67,7 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_certificate_expires_in_seconds",
-        "Time until this node's certificate expires. Without a valid one, the node cannot connect.",
+        "Time until this node's certificate expires, after which it cannot connect.",
         One(|status| {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             status.network.certificate_expires as f64 - now.as_secs() as f64
@@ -75,8 +75,7 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_members",
-        "Members of the cluster, including this node. A node that crashed is removed within \
-         seconds.",
+        "Members of the cluster, including this node. Crashed nodes are removed within seconds.",
         One(|status| status.members.len() as f64),
     ),
     gauge(
@@ -89,32 +88,29 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_session_ends_total",
-        "Sessions that have ended, by cause. `kind` is `signed_in`, `anonymous`, `refresh_token`, \
-         or `key` for a key of the Redis port. Only one node counts each session, so sum over \
-         all nodes.",
+        "Ended sessions. `kind` is `signed_in`, `anonymous`, `refresh_token`, or `key` (of the \
+         Redis port). Only one node counts each session, so sum over all nodes.",
         ByTwo(["kind", "cause"], |status| &status.ends),
     ),
     gauge(
         "replica_tombstones",
-        "Ended sessions that this node still remembers, so that an outdated copy cannot bring them \
-         back.",
+        "Ended sessions that this node remembers, so that no outdated copy brings them back.",
         One(|status| status.tombstones as f64),
     ),
     gauge(
         "replica_memory_used_bytes",
-        "Memory used to store sessions and to remember ended ones.",
+        "Memory used for sessions and tombstones.",
         One(|status| status.bytes as f64),
     ),
     gauge(
         "replica_memory_limit_bytes",
-        "The value of `limits.memory`. When usage exceeds 90 % of it, anonymous sessions are \
-         evicted. Above 95 %, new visitors get 503.",
+        "`limits.memory`. Above 90 % of it, anonymous sessions are evicted. Above 95 %, new \
+         visitors get 503.",
         One(|status| status.bytes_max as f64),
     ),
     gauge(
         "replica_log_bytes",
-        "Size of the session log, in which this node saves sessions to disk. It is 0 if \
-         `persistence.dir` is not set.",
+        "Size of the session log on disk, or 0 without `persistence.dir`.",
         One(|status| status.persistence.as_ref().map_or(0, |log| log.bytes) as f64),
     ),
     counter(
@@ -129,15 +125,13 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_signed_in_evictions_total",
-        "Evictions on this node that removed the session of a signed-in user or a key of the Redis \
-         port.",
+        "Evictions of signed-in users' sessions, and of keys of the Redis port.",
         One(|status| status.counters["evicted_signed_in"] as f64),
     ),
     counter(
         "replica_opens_total",
-        "Session lookups, by result: `hit` (found on this node), `fetched` (from another node), \
-         `unknown` (expired or nonexistent), `ended` (for example by a logout), or `unavailable` \
-         (the request got 503).",
+        "Session lookups: `hit` (on this node), `fetched` (from another node), `unknown` (expired \
+         or nonexistent), `ended` (as by a logout), or `unavailable` (503).",
         By("result", |status| {
             let meters = &status.meters;
             vec![
@@ -151,11 +145,10 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_commits_total",
-        "Attempts to save a request's changes to its session. `ok` means saved. `under_replicated` \
-         means saved, but confirmed by fewer nodes than `replication.ack` requires. `unknown` \
-         means that the changes may or may not be saved. The other results are failures: `ended` \
-         (the session had ended), `refused` (a conflict or an exceeded limit), `full` (no memory), \
-         and `unavailable` (no node could perform the write).",
+        "Attempts to save a request's changes: `ok`, `under_replicated` (saved on fewer nodes than \
+         `replication.ack` requires), or `unknown` (perhaps saved). The failures are `ended` (the \
+         session had ended), `refused` (a conflict or a limit), `full` (no memory), and \
+         `unavailable` (no node could write).",
         By("result", |status| {
             let meters = &status.meters;
             vec![
@@ -171,14 +164,13 @@ const METRICS: &[Metric] = &[
     ),
     histogram(
         "replica_commit_seconds",
-        "Time taken to save a request's changes, including the wait for other nodes to confirm \
-         them.",
+        "Time to save a request's changes, including the wait for other nodes.",
         Durations(|status| &status.meters.commit_durations),
     ),
     gauge(
         "replica_requests_waiting",
-        "Requests that are waiting for another node to send a session (`read`), to confirm a write \
-         (`acknowledgement`), or to perform a write that was forwarded to it (`write`).",
+        "Requests that wait for another node to send a session (`read`), confirm a write \
+         (`acknowledgement`), or perform a forwarded `write`.",
         By("reason", |status| {
             let [read, acknowledgement, write] = status.waiting.map(|count| count as f64);
             vec![("read", read), ("acknowledgement", acknowledgement), ("write", write)]
@@ -191,8 +183,7 @@ const METRICS: &[Metric] = &[
     ),
     gauge(
         "replica_peer_lag_sessions",
-        "Sessions with changes on this node that have not reached the other node yet. The value \
-         falls to 0 within seconds.",
+        "Sessions whose changes have not reached the other node yet. It falls to 0 within seconds.",
         By("peer", |status| each_peer(status, |peer| Some(peer.lag_sessions as f64))),
     ),
     gauge(
@@ -213,23 +204,19 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_repaired_sessions_total",
-        "Sessions that were missing or outdated on this node, and that background synchronisation \
-         has copied from other nodes.",
+        "Missing or outdated sessions that background synchronisation has copied to this node.",
         One(|status| status.counters["repaired"] as f64),
     ),
     counter(
         "replica_writes_lost_total",
-        "Writes that succeeded but were missing later, because all nodes that had them crashed or \
-         were cut off. A node that was cut off brings its writes back. \
-         `replication.ack` sets how many nodes a write waits for.",
+        "Successful writes that were missing later, because all nodes that had them crashed or \
+         were cut off.",
         One(|status| status.counters["writes_lost"] as f64),
     ),
     counter(
         "replica_slots_lost_total",
-        "Slots (groups of sessions, 4,096 in all) that were left without a reachable copy, because \
-         more nodes crashed at once than there are backups. Requests for these sessions get 503 \
-         until `cluster.return_within` has passed. After that, their users are treated as signed \
-         out.",
+        "Slots that were left without a reachable copy. Their users get 503, and are signed out \
+         after `cluster.return_within`.",
         One(|status| status.counters["losses_accepted"] as f64),
     ),
     counter(
@@ -262,8 +249,8 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_cookies_refused_total",
-        "Session cookies that were rejected as invalid. They may be outdated, set by another \
-         program, or guessed by an attacker.",
+        "Invalid session cookies. They may be outdated, set by another program, or guessed by an \
+         attacker.",
         By("cookie", |status| {
             let meters = &status.meters;
             vec![("id", meters.ids_refused as f64), ("token", meters.tokens_refused as f64)]
@@ -271,8 +258,7 @@ const METRICS: &[Metric] = &[
     ),
     counter(
         "replica_violations_total",
-        "Invalid messages from other nodes. They indicate that a member runs incompatible \
-         software.",
+        "Invalid messages from other nodes, which indicate incompatible software.",
         One(|status| {
             let meters = &status.meters;
             let messages = meters.violations + meters.frames_undecodable;

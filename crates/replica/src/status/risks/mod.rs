@@ -71,8 +71,8 @@ pub enum RiskKind {
     NoRoom,
     /// A stop should wait: sessions are moving, or a node does not answer.
     Unsettled,
-    /// This node has stopped serving and is not ready, because it has no quorum, or because a larger
-    /// side of a network partition serves the visitors.
+    /// This node has stopped serving and is not ready, because it has no quorum, or because a
+    /// larger side of a network partition serves the visitors.
     Withdrawn,
 }
 
