@@ -97,7 +97,7 @@ pub enum UnavailableReason {
     },
     /// This process has withdrawn, because its side has no quorum of the list (rule G14).
     #[display(
-        "this node has withdrawn, because it has no quorum: it reaches {reached} of the {counted} \
+        "this node has stopped serving, because it has no quorum: it reaches {reached} of the {counted} \
          members that count, itself included"
     )]
     NoQuorum {
@@ -107,7 +107,7 @@ pub enum UnavailableReason {
         counted: usize,
     },
     /// This process refuses writes, because a higher side of a split serves (rule G13).
-    #[display("this node has withdrawn, because nodes that it cannot reach serve its visitors")]
+    #[display("this node has stopped serving, because nodes that it cannot reach serve its visitors")]
     Withdrawn,
     /// This process is about to stop.
     #[display("draining")]
@@ -126,7 +126,7 @@ pub enum UnavailableReason {
     UnprovenLogouts,
     /// The seeds have freed the side of this process, and now list an older member again (rule G16).
     #[display(
-        "this node has withdrawn, because the seeds list an older member that it cannot reach"
+        "this node has stopped serving, because the seeds list an older member that it cannot reach"
     )]
     Yielding,
 }
