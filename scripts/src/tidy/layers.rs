@@ -12,7 +12,7 @@ const FOLDERS: [Layers; 4] = [
         "limits counters violation ack range session_events wire_version retry_budget codec numbers \
          membership member_list liveness options profile persistence store cluster unavailable event message \
          wire lanes users ends touches outbox reporter unsynced commit repair handoff memory \
-         capacity read node fencing standing",
+         capacity read locks node fencing standing",
     ),
     (
         "crates/internal/keyspace/src/",

@@ -48,7 +48,7 @@ struct Race {
     end_ms: u128,
 }
 
-// Tests rules turn-needs-lease (Q1), intent-hides-steps (Q8), intent-stops-writes (Q9).
+// Tests rules one-holder (Q1), one-step (Q5), lock-stops-writes (Q4).
 pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     let round_trip = MILLISECOND * in_turn(cluster, &[0, 2, 10, 30, 100]);
     let nodes = one_of([3, 3, 5]);

@@ -9,15 +9,14 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, Mode};
 use crate::port::{Port, Request};
 
-/// Keys for each command. Their leases have different first owners.
+/// Keys for each command. They have different deciders.
 const KEYS: usize = 24;
 
 /// Timers count whole milliseconds, which would blur shorter round trips.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(30);
 
-/// What prepares the key, the command, and its most round trips in `all-to-all`. A lease takes one,
-/// and that of a script up to one and a half.
-const PRICES: [(&str, &str, f64); 12] = [
+/// What prepares the key, the command, and its most round trips in `all-to-all`. A lock takes one.
+const PRICES: [(&str, &str, f64); 14] = [
     ("SET @ 1", "GET @", 0.0),
     ("SET @ 1", "SET @ 2 EX 900", 1.0),
     ("SET @ 1", "EXPIRE @ 900", 1.0),
@@ -28,8 +27,10 @@ const PRICES: [(&str, &str, f64); 12] = [
     ("SET @ 1", "INCR @", 2.0),
     ("SET @ 1", "RENAME @ new:@", 3.0),
     // The prices of a read and of a plain write with a turn.
-    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 2.0),
-    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 3.0),
+    ("SET @ 1", "EVAL return_redis.call('GET',KEYS[1]) 1 @", 1.0),
+    ("HSET @ a 1", "EVAL return_redis.call('HSET',KEYS[1],'b',1) 1 @", 2.0),
+    ("DEL @", "EVAL redis.call('INCR',KEYS[1])_return_redis.call('EXPIRE',KEYS[1],9) 1 @", 2.0),
+    ("HSET @ a 1", "MULTI; HDEL @ a; HSET @ b 1; EXPIRE @ 900; EXEC", 2.0),
     ("ZADD @ 1 a", "ZADD @ 1 b", 2.0),
 ];
 
@@ -65,7 +66,7 @@ async fn time_of(port: Port, commands: [&str; 2], delay: Duration) -> Result<Dur
     );
     let mut time = Duration::ZERO;
     for command in commands {
-        // By then, the lease of the first command has ended.
+        // By then, the lock of the first command has ended.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let request = Request { at: Instant::now(), commands: command.replace('@', &key) };
         time = port.clone().send(vec![request]).await?[0].time;

@@ -63,7 +63,7 @@ impl History {
     pub(super) fn send_burst(&self, cluster: &Cluster, length: Duration) {
         let Workload { first_items, read, requests, once, commands, .. } = *self.workload;
         let once = BTreeMap::from_iter(shuffled(0..requests * 3 / 2).into_iter().zip(once));
-        // A node that gets most requests keeps its lease and its snapshot for longer.
+        // A node that gets most requests keeps its lock and its draft for longer.
         let favourite = fastrand::bool().then(|| cluster.any_running());
         let shares_connections = fastrand::bool();
         let mut calls = Vec::new();

@@ -7,7 +7,7 @@ use super::burst::Call;
 use crate::choices::SECOND;
 use crate::cluster::Mode;
 
-/// A running node gets a write that it has missed within this time. It also outlasts a lease.
+/// A running node gets a write that it has missed within this time. It also outlasts the lock of a silent node.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(4);
 
 /// A node notices a pause of this length, and then catches up before it answers.

@@ -49,13 +49,13 @@ struct Burst {
     length: Duration,
 }
 
-// Tests rules turn-needs-lease (Q1), edits-finish-first (Q4).
-// Tests rules snapshot-serves-earlier (Q5), groups-in-order (Q6).
+// Tests rules one-holder (Q1), lock-outlasts-writes (Q6).
+// Tests rule groups-in-order (Q7).
 pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     let nodes = one_of([3, 3, 4]);
     let backups = fastrand::usize(1..nodes - 1);
     let delay = Duration::from_micros(one_of([250, 1_000, 5_000, 15_000, 50_000]));
-    // Over such links, a lease takes more than a second to visit all nodes.
+    // Over such links, a lock takes about a second to visit all nodes.
     let is_far = delay > SECOND / 25;
     let link = Link { delay, jitter: one_of([Duration::ZERO, delay / 4]), ..Link::LAN };
     tracing::info!("{nodes} nodes, {backups} backups in primary-backup, {link:?}");
@@ -75,7 +75,7 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
         // While a member is new, the others ask it before they call a key absent, even without a pause.
         sleep(Duration::from_millis(NEWCOMER_MS));
     }
-    // Some faults outlast a lease, and some end after the removal of their node.
+    // Some faults outlast a lock, and some end after the removal of their node.
     let length = SECOND / 4 + up_to(10 * SECOND);
     let spread = SECOND / 10 + 20 * delay;
     let fault_start = up_to(spread);

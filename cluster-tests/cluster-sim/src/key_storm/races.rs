@@ -1,7 +1,6 @@
 //! A script creates a key while a client of another node writes to it with plain commands. No
-//! provisional expiry of the script may stay on the key.
+//! write may be lost, and no command may fail.
 
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -16,18 +15,8 @@ use crate::port::{Answer, Port, Request};
 /// Keys for each race.
 const KEYS: usize = 12;
 
-/// Longer than any provisional expiry of a new key.
-const PROVISIONAL_PASSED: Duration = Duration::from_secs(4);
-
 /// A member of this size fills a record.
 const LARGE_BYTES: usize = 17 << 10;
-
-/// From this round trip on, the reference lets a script that creates a key fail under load.
-const SCRIPTS_FAIL_FROM: Duration = Duration::from_millis(80);
-
-/// A command that has waited too long for its turn has not run, and is sent this often at most. A plain
-/// write needs a turn too if it meets the script.
-const TRIES_MAX: usize = 5;
 
 /// In a command, `@` stands for the key and `~` for [`LARGE_BYTES`] letters.
 struct Race {
@@ -111,7 +100,7 @@ struct RacedKey {
 }
 
 /// Call it on a healthy cluster.
-// Tests rule silent-holder-loses-lease (Q3).
+// Tests rule lock-stops-writes (Q4).
 pub(super) fn run(cluster: &Cluster, round_trip: Duration) -> Result<()> {
     let mut keys = Vec::new();
     for race in &RACES {
@@ -138,64 +127,41 @@ pub(super) fn run(cluster: &Cluster, round_trip: Duration) -> Result<()> {
         cluster.call(nodes[side], async move |app| {
             let mut clients = JoinSet::new();
             for key in keys {
-                clients.spawn(key.write(app.port(), side, round_trip));
+                clients.spawn(key.write(app.port(), side));
             }
             clients.join_all().await.into_iter().collect::<Result<Vec<_>>>()
         })?
     };
-    let mut failed = Vec::new();
     for side in in_background(2, client, || ()).0 {
-        failed.extend(side?.into_iter().flatten());
+        side?;
     }
-    tracing::info!("{} of {} scripts have failed", failed.len(), keys.len());
-    ensure!(5 * failed.len() < keys.len(), "a fifth of the scripts have failed");
-    sleep(PROVISIONAL_PASSED);
     cluster.call(cluster.any_running(), async move |app| {
         let mut clients = JoinSet::new();
         for key in keys {
-            clients.spawn(key.check(app.port(), failed.contains(&key.name)));
+            clients.spawn(key.check(app.port()));
         }
         clients.join_all().await.into_iter().collect()
     })?
 }
 
 impl RacedKey {
-    /// Side 0 sends the script, and side 1 the plain commands. Returns the name of the key if its
-    /// script has failed, and may do so.
-    async fn write(self, port: Port, side: usize, round_trip: Duration) -> Result<Option<u64>> {
+    /// Side 0 sends the script, and side 1 the plain commands.
+    async fn write(self, port: Port, side: usize) -> Result<()> {
         tokio::time::sleep(self.starts[side]).await;
-        let is_far = round_trip >= SCRIPTS_FAIL_FROM;
         let script = self.eval();
         let commands = if side == 0 { &[&*script][..] } else { &self.race.plain };
         for command in commands {
-            for tries in 1.. {
-                let Err(error) = self.send(&port, command).await else { break };
-                let text = error.to_string();
-                if is_far && side == 0 && text.contains("a node did not answer") {
-                    return Ok(Some(self.name));
-                }
-                let refusal = if side == 0 { "LOADING" } else { "LOADING the key is busy" };
-                if !is_far || !text.contains(refusal) || tries == TRIES_MAX {
-                    return Err(error);
-                }
-            }
+            self.send(&port, command).await?;
         }
-        Ok(None)
+        Ok(())
     }
 
-    /// The key of a script that `has_failed` may have expired, with what the plain commands have added.
-    async fn check(self, port: Port, has_failed: bool) -> Result<()> {
+    async fn check(self, port: Port) -> Result<()> {
         let Race { plain, count, expected, .. } = *self.race;
         let race = format!("{} beside {plain:?} on race:{}", self.eval(), self.name);
         let found = self.send(&port, count).await?;
-        ensure!(
-            found == expected || has_failed,
-            "after {race}, {count} is {found} instead of {expected}"
-        );
+        ensure!(found == expected, "after {race}, {count} is {found} instead of {expected}");
         let ttl: i64 = self.send(&port, "TTL @").await?.parse()?;
-        if has_failed && ttl == -2 {
-            return Ok(());
-        }
         // `EXPIRE` may run before the key exists, or miss a record that is created at that moment.
         ensure!(ttl == -1 || (self.sets_expiry && ttl > 800), "after {race}, TTL is {ttl}");
         Ok(())

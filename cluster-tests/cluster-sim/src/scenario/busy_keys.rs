@@ -70,7 +70,7 @@ pub(super) fn far(cluster: &Cluster) -> Result<()> {
     check_rate(cluster, Traffic::Transaction, 300, 100 * MILLISECOND)
 }
 
-/// One node has no copy of the key, and one has none of its lease.
+/// One node has no copy of the key, and so needs round trips for each read.
 pub(super) fn without_copy(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.mode", Mode::PrimaryBackup.to_string());
     cluster.form(NODES)?;
@@ -83,8 +83,8 @@ pub(super) fn without_copy(cluster: &Cluster) -> Result<()> {
     check_crashes(cluster, Traffic::Expirations, 9 * SECOND / 4)
 }
 
-/// One direction is slow, so the end of a lease could overtake its edits by way of the third node.
-// Tests rule edits-finish-first (Q4).
+/// One direction is slow, so the end of a lock could overtake its writes by way of the third node.
+// Tests rule lock-outlasts-writes (Q6).
 pub(super) fn uneven(cluster: &Cluster) -> Result<()> {
     cluster.form(NODES)?;
     let load = Load { traffic: Traffic::Script, connections: Connections::Shared, per_second: 60 };
@@ -102,8 +102,8 @@ pub(super) fn uneven(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A command waits for at most one short lease of each node.
-// Tests rule lease-passes-on (Q2).
+/// A command waits for at most one short lock of each node.
+// Tests rule lock-passes-on (Q2).
 pub(super) fn in_order(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);
     cluster.form(NODES)?;
@@ -117,6 +117,13 @@ pub(super) fn in_order(cluster: &Cluster) -> Result<()> {
         tracing::info!("{result}");
         ensure!(slowest < 30 * MILLISECOND + 20 * round_trip, result);
     }
+    let round_trip = 10 * MILLISECOND;
+    cluster.network.set_link(Link { delay: round_trip / 2, ..Link::LAN });
+    let load = Load { connections: Connections::Separate, per_second: 60, ..load };
+    let answers = load.run(cluster, || ()).into_iter().collect::<Result<Vec<_>>>()?;
+    let (median, _) = median_and_slowest(&answers);
+    tracing::info!("60 a second: {median:.1?}");
+    ensure!(median <= 7 * round_trip / 2, "a busy counter takes {median:?}");
     Ok(())
 }
 
@@ -139,14 +146,13 @@ fn check_rate(
             ensure!(*time >= round_trip || *reply == Reply::Integer(0), "a write has not waited");
         }
         let limit = 20 * MILLISECOND + 10 * round_trip;
-        // A node that has not waited can overtake the others while the lease is free.
         ensure!(median < limit && slowest < 4 * limit + SECOND / 4, result);
     }
     Ok(())
 }
 
 /// The steps of a command wait for a crashed node together, and not one after the other.
-// Tests rules sole-session (D14), silent-holder-loses-lease (Q3).
+// Tests rule silent-holder-loses-lock (Q3).
 pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);
     cluster.form(NODES)?;
@@ -154,7 +160,7 @@ pub(super) fn crashes(cluster: &Cluster) -> Result<()> {
     check_crashes(cluster, traffic, 3 * SECOND / 2)
 }
 
-/// A node crashes, perhaps with the lease. The other nodes do not wait until the lease expires.
+/// A node crashes, perhaps with the lock. The other nodes wait for it only as long as a write would.
 fn check_crashes(cluster: &Cluster, traffic: Traffic, wait_max: Duration) -> Result<()> {
     cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
     let load = Load { traffic, connections: Connections::Shared, per_second: 200 };
@@ -179,9 +185,8 @@ fn check_crashes(cluster: &Cluster, traffic: Traffic, wait_max: Duration) -> Res
     Ok(())
 }
 
-/// The first owner of a lease wakes up when its creation has already gone to the next owner. It
-/// leaves no lease behind for which later scripts wait.
-// Tests rule sole-session (D14).
+/// The decider wakes up, and finds requests that are over. It keeps none for which later scripts wait.
+// Tests rule one-holder (Q1).
 pub(super) fn pauses(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: MILLISECOND, ..Link::LAN });
     cluster.form(NODES)?;
@@ -196,7 +201,7 @@ pub(super) fn pauses(cluster: &Cluster) -> Result<()> {
     for paused in 0..NODES {
         for node in [(paused + 1) % NODES, (paused + 2) % NODES] {
             let machine = cluster.process(paused)?.machine;
-            // The end of this lease is the write that shows the pause.
+            // The end of this lock meets the pause.
             script(node, key)?;
             let pause = std::thread::spawn(move || machine.pause(450 * MILLISECOND));
             sleep(10 * MILLISECOND);
@@ -211,8 +216,7 @@ pub(super) fn pauses(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The nodes have been quiet, so that each asks whether the first owner of the lease answers.
-// Tests rule sole-session (D14).
+/// The price of a logout on nodes that have been quiet.
 pub(super) fn logouts(cluster: &Cluster) -> Result<()> {
     let round_trip = 30 * MILLISECOND;
     cluster.set("replication.mode", Mode::AllToAll.to_string());

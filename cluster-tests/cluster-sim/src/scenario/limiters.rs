@@ -188,7 +188,7 @@ fn redeem_at_once(cluster: &Cluster, name: &str) -> Result<()> {
     let redeem = |number: usize, _: IsOver<'_>| {
         let name = name.to_owned();
         cluster.call(number % NODES, async move |app| {
-            app.keyspace().for_clients().get_and_delete(key(&name)).await
+            command(app.keyspace()).get_and_delete(key(&name)).await
         })
     };
     let mut winners = 0;
@@ -201,9 +201,17 @@ fn redeem_at_once(cluster: &Cluster, name: &str) -> Result<()> {
 
 /// A script that creates a key and gives it no expiry.
 async fn create_lasting(keys: &Keyspace, key: Key<'_>) -> Result<()> {
-    let script = keys.begin_script(keys.take_turns(&[key]).await?);
+    let command = command(keys);
+    let script = command.begin_batch(&[key]).await?;
     script.keys().add_integer(key, None, 1).await?;
-    Ok(script.finish().await?)
+    script.finish(true).await;
+    drop(script);
+    Ok(command.confirm(None).await?)
+}
+
+/// A handle as the port has it for a command.
+fn command(keys: &Keyspace) -> Keyspace {
+    keys.for_command(tokio::time::Instant::now())
 }
 
 /// Exactly the limit passes, and every attempt gets an answer.
@@ -235,33 +243,17 @@ fn check(cluster: &Cluster, limiters: &[Limiter]) -> Result<()> {
 impl Limiter {
     /// The number of this attempt. It passes if that is within the limit.
     async fn count(self, keys: &Keyspace, key: Key<'_>) -> Result<i64> {
-        if self == Self::Increment {
-            // As the port runs a command.
-            let command = keys.for_clients().for_command(tokio::time::Instant::now(), true);
-            let count = command.add_integer(key, None, 1).await?;
-            command.confirm_edits().await?;
-            return Ok(count);
-        }
-        // Twenty writes in a row can take `resp.wait_max`. The last attempts may get `LOADING`, after
-        // which a client sends them again.
-        let turns = match keys.take_turns(&[key]).await {
-            Err(KeyspaceError::NotReady) => keys.take_turns(&[key]).await?,
-            turns => turns?,
-        };
-        let mut batch = match self {
-            Self::Window => keys.begin_transaction(turns, &[(key, WINDOW)]),
-            Self::ReadThenWrite | Self::AddInScript | Self::Increment | Self::Lock => {
-                keys.begin_script(turns)
-            }
-        };
-        ensure!(batch.keep_turns().await, "the turn is lost");
-        let count = self.run_commands(batch.keys(), key).await;
-        if count.is_ok() {
-            batch.finish().await?;
+        let command = command(keys);
+        let count = if self == Self::Increment {
+            command.add_integer(key, None, 1).await?
         } else {
-            batch.abort().await;
-        }
-        count
+            let batch = command.begin_batch(&[key]).await?;
+            let count = self.run_commands(batch.keys(), key).await?;
+            batch.finish(true).await;
+            count
+        };
+        command.confirm(None).await?;
+        Ok(count)
     }
 
     async fn run_commands(self, keys: &Keyspace, key: Key<'_>) -> Result<i64> {

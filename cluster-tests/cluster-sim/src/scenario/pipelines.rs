@@ -51,7 +51,7 @@ const COMMANDS: [&[&str]; 4] = [
 const RARE_COMMANDS: &[&str] = &["DEL k", "EXPIRE k 900", "EXPIRE k 900 NX", "PERSIST k"];
 
 /// A node without a copy gives the same replies as the owners, and leaves the same value.
-// Tests rules snapshot-serves-earlier (Q5), groups-in-order (Q6).
+// Tests rule groups-in-order (Q7).
 pub(super) fn same_on_all_nodes(cluster: &Cluster) -> Result<()> {
     cluster.network.set_link(Link { delay: Duration::from_millis(2), ..Link::LAN });
     cluster.form(NODES)?;

@@ -1,5 +1,5 @@
 //! One node has most turns of a key of the Redis port. Each node takes that role, so in
-//! `primary-backup` it falls to a node without a copy of the key, and to one without its lease.
+//! `primary-backup` it falls to a node without a copy of the key.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -22,12 +22,12 @@ const COUNT: &str = "MULTI; INCR @; GET @; EXEC";
 type Plan = Vec<(Duration, String)>;
 
 /// The busy node builds no queue, and lets in a node that uses the key now and then.
-// Tests rule lease-passes-on (Q2).
+// Tests rule lock-passes-on (Q2).
 pub(super) fn one_busy_node(cluster: &Cluster) -> Result<()> {
     let round_trip = 10 * MILLISECOND;
     let key = form(cluster, round_trip)?;
     for node in 0..NODES {
-        // The first pause is shorter than a write, and the second about as long as a lease.
+        // The first pause is shorter than a write, and the second longer than a lock lasts.
         for (pause, rivals) in [(round_trip / 2, 0), (4 * round_trip, 5)] {
             let busy = repeated(COUNT, 100, pause);
             let answers = send(cluster, key, node, &[busy, repeated(COUNT, rivals, 20 * pause)])?;
@@ -40,7 +40,7 @@ pub(super) fn one_busy_node(cluster: &Cluster) -> Result<()> {
 }
 
 /// A logout follows queued transactions on its session, while the other nodes write to the session.
-// Tests rule groups-in-order (Q6).
+// Tests rule groups-in-order (Q7).
 pub(super) fn busy_session(cluster: &Cluster) -> Result<()> {
     cluster.set("resp.final", ["*"]);
     let first_key = form(cluster, 30 * MILLISECOND)?;
@@ -71,8 +71,8 @@ pub(super) fn busy_session(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A client that waits for each reply does not pay for a lease each time.
-// Tests rule lease-passes-on (Q2).
+/// A client that waits for each reply does not pay for a lock each time.
+// Tests rule lock-passes-on (Q2).
 pub(super) fn one_client(cluster: &Cluster) -> Result<()> {
     const REQUESTS: u32 = 30;
     let round_trip = 10 * MILLISECOND;
@@ -89,13 +89,12 @@ pub(super) fn one_client(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A script keeps its turn although it runs for longer than a lease lasts.
-// Tests rule silent-holder-loses-lease (Q3).
+/// A script keeps its turn although it runs for seconds.
+// Tests rule silent-holder-loses-lock (Q3).
 pub(super) fn long_script(cluster: &Cluster) -> Result<()> {
     cluster.set("replication.backups", 2);
     let key = form(cluster, 100 * MILLISECOND)?;
-    let script =
-        "EVAL for_n=1,40_do_redis.call('SETEX',n,9,n)_end_return_redis.call('INCR',KEYS[1]) 1 @";
+    let script = "EVAL for_n=1,40_do_redis.call('SETEX',n,9,n)_redis.call('DBSIZE')_end_return_redis.call('INCR',KEYS[1]) 1 @";
     let rival = vec![(2 * SECOND, COUNT.to_owned())];
     let answers = send(cluster, key, cluster.any_running(), &[once(script), rival])?;
     ensure!(answers[0][0].time > 4 * SECOND, "the script is too short");
@@ -103,9 +102,9 @@ pub(super) fn long_script(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// A node pauses for longer than a lease lasts, at each step of a script that creates a counter.
+/// A node pauses until it has lost its locks, at each step of a script that creates a counter.
 /// Another node counts meanwhile. The late script must count too, or fail.
-// Tests rule silent-holder-loses-lease (Q3).
+// Tests rule silent-holder-loses-lock (Q3).
 pub(super) fn late_script(cluster: &Cluster) -> Result<()> {
     const KEYS: u32 = 30;
     const SCRIPTS: [&str; 2] = [

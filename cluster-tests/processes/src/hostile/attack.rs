@@ -297,7 +297,10 @@ impl AttackContext {
             | Message::List { .. }
             | Message::Supplied { .. }
             | Message::Compared { .. }
-            | Message::Pull => return None,
+            | Message::Pull
+            | Message::Lock(_)
+            | Message::Locked(_)
+            | Message::Unlock(_) => return None,
         })
     }
 

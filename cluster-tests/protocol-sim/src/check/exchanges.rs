@@ -110,7 +110,10 @@ impl Exchanges {
             | Message::Digests { .. }
             | Message::List { .. }
             | Message::Supplied { .. }
-            | Message::Pull => {}
+            | Message::Pull
+            | Message::Lock(_)
+            | Message::Locked(_)
+            | Message::Unlock(_) => {}
         }
     }
 

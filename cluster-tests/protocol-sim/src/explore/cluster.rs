@@ -323,6 +323,7 @@ impl Cluster {
             | Event::Behind(..)
             | Event::LossAccepted(_)
             | Event::GaveUp(_)
+            | Event::Locked(..)
             | Event::Removed => Ok(()),
         }
     }

@@ -193,6 +193,7 @@ impl Cluster {
             | Event::LossAccepted(_)
             | Event::Removed
             | Event::GaveUp(_)
+            | Event::Locked(..)
             | Event::Violation(..) => {
                 unreachable!("unexpected without faults: {event:?}")
             }

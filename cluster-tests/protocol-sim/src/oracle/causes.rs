@@ -55,9 +55,11 @@ impl Causes {
         match commit.lifecycle {
             Lifecycle::End(reason) => self.wanted.insert(reason),
             Lifecycle::EndAll(_) => self.wanted.insert(EndReason::Forced),
-            Lifecycle::Keep | Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::List => {
-                false
-            }
+            Lifecycle::Keep
+            | Lifecycle::Create(_)
+            | Lifecycle::Replace(..)
+            | Lifecycle::List
+            | Lifecycle::Group(_) => false,
         };
     }
 }

@@ -202,7 +202,7 @@ impl Simulation {
                 }
                 Event::RangeRead(..) => {}
                 Event::Removed => removed = true,
-                Event::GaveUp(_) => {}
+                Event::GaveUp(_) | Event::Locked(..) => {}
                 Event::Violation(peer, violation) => {
                     let detail = format!("reports a violation by {peer:?}: {violation}");
                     return Err(Violation::by(host, "false report of a violation", detail));
@@ -298,6 +298,9 @@ fn bytes_of(arrival: &Arrival) -> usize {
             | Message::Compare { .. }
             | Message::Need { .. }
             | Message::Compared { .. }
-            | Message::Pull => 0,
+            | Message::Pull
+            | Message::Lock(_)
+            | Message::Locked(_)
+            | Message::Unlock(_) => 0,
         }
 }

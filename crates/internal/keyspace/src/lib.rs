@@ -16,7 +16,7 @@
 //! commands   what the Redis port calls: strings, hashes, sets, locks, expiries
 //! atomicity  turns, which let the scripts and deciding commands of one key run one at a time
 //! records    finds, writes and sweeps the records of a key
-//! scope      what a running command or script remembers: its turns, edits and expiries
+//! scope      what a running command or script remembers: its drafts, and what its reply waits for
 //! meaning    what the records of a key mean together
 //! layout     the attributes of one record
 //! host       the node, and how keys and records map onto its users and sessions
@@ -40,19 +40,16 @@ mod types;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
 use session::Time;
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub use self::atomicity::batches::{Batch, Turns};
-pub use self::atomicity::turns::Turn;
+pub use self::atomicity::batches::Batch;
 pub use self::commands::inspection::{KeyCount, RecordSummary};
 pub use self::commands::sorted_sets::{ScoreCounts, ScoreIf};
 pub use self::error::{KeyspaceError, KeyspaceStartError, Result};
 pub use self::host::sessions::RecordId;
-pub use self::host::{Host, Message, NewSession, Settings};
+pub use self::host::{Host, Lock, Message, NewSession, Settings};
 pub use self::limits::{DATABASES, MESSAGES_WAITING_MAX, NAME_BYTES_MAX, TURNS_MAX};
 pub use self::types::{Condition, ExpireIf, Expiry, Key, Kind, ScanPage, SetOutcome, Ttl};
 
@@ -66,22 +63,12 @@ pub struct Keyspace<H: Host> {
 /// How the commands of one handle run.
 #[derive(Clone, Default)]
 struct Scope {
-    /// The time at which the clock of a [`Batch`] has stopped.
+    /// The time at which the clock of a [`Batch`] or an addition has stopped.
     now: Option<Time>,
     turns: scope::command::TurnPolicy,
-    /// See [`Keyspace::taking_over_if`].
-    takes_over: bool,
-    /// See [`Keyspace::proceeding_if`].
-    may_proceed: bool,
-    /// The intent that the handle stores with each turn.
-    intent: Option<layout::record::IntentKind>,
     /// See [`Keyspace::setting_expiry`].
     expiry: Option<Expiry>,
-    /// True while the handle takes the turns of several keys.
-    has_several_keys: bool,
-    command: Option<Arc<scope::command::CommandState>>,
-    /// `None` unless this is the handle of a [`Batch`].
-    provisional: Option<Arc<parking_lot::Mutex<scope::provisional::Provisional>>>,
+    command: Option<Arc<scope::command::Command>>,
 }
 
 /// A handle that keeps neither the keyspace nor its node running.
@@ -93,16 +80,10 @@ struct Inner<H: Host> {
     settings: Settings,
     is_final: Box<NameFilter>,
     on_dropped_write: OnceLock<Box<NameListener>>,
-    /// Locks for additions, chosen by key. An addition holds its lock from its read until the
-    /// owners have acknowledged its write, unless that write is deferred.
-    additions: Vec<Mutex<()>>,
     queues: atomicity::turns::Queues<H>,
-    intents: records::intents::Intents<H>,
-    snapshots: records::snapshots::Snapshots,
+    outboxes: records::forwarding::Outboxes,
     /// When an owner has last refused a write for lack of memory.
     last_full: parking_lot::Mutex<Option<Instant>>,
-    yielded: atomicity::leases::YieldedLeases,
-    lease_creation_time: parking_lot::Mutex<Duration>,
     large_sets: records::large_sets::LargeSets,
     writes_missing_an_owner: AtomicU64,
     writes_dropped_as_final: AtomicU64,
@@ -147,13 +128,9 @@ impl<H: Host> Keyspace<H> {
             settings,
             is_final: Box::new(is_final),
             on_dropped_write: OnceLock::new(),
-            additions: (0..limits::ADDITION_LOCKS).map(|_| Mutex::new(())).collect(),
             queues: atomicity::turns::Queues::default(),
-            intents: records::intents::Intents::default(),
-            snapshots: records::snapshots::Snapshots::default(),
+            outboxes: records::forwarding::Outboxes::default(),
             last_full: None.into(),
-            yielded: atomicity::leases::YieldedLeases::default(),
-            lease_creation_time: Duration::ZERO.into(),
             large_sets: records::large_sets::LargeSets::default(),
             writes_missing_an_owner: AtomicU64::new(0),
             writes_dropped_as_final: AtomicU64::new(0),
@@ -207,11 +184,6 @@ impl<H: Host> Keyspace<H> {
 
     fn host(&self) -> &H {
         &self.inner.host
-    }
-
-    /// How long this node's last lease took to create: a round trip or two.
-    fn lease_creation_time(&self) -> Duration {
-        *self.inner.lease_creation_time.lock()
     }
 
     fn now(&self) -> Time {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::limits::{EDITS_MAX, FORWARD_RETRY_MS, FRAME_BYTES_MAX, STALLED_MS};
-use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX, SKEW_MS_MAX};
+use session::{ABSOLUTE_TIMEOUT_MS_MAX, RECORD_ATTRIBUTES_MAX, RECORD_BYTES_MAX};
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
@@ -40,9 +40,6 @@ pub(crate) const SMALL_SET_RECORDS_MAX: usize = 8;
 /// would read most records anyway.
 pub(crate) const SEARCHED_MEMBERS_MAX: usize = 500;
 
-/// Locks for additions. Keys that share a lock wait for each other, so there are many locks.
-pub(crate) const ADDITION_LOCKS: usize = 1_024;
-
 /// The sweep copies a record that is not lasting this many milliseconds before its life ends. Most
 /// keys have expired by then, and a week outlasts any outage.
 pub(crate) const MOVED_BEFORE_MS: u64 = 7 * DAY_MS;
@@ -63,9 +60,9 @@ pub(crate) const FRESH_MS: u64 = SET_LIFE_MS - LIFE_MS;
 /// runs longer.
 pub(crate) const FINAL_MS: u64 = 10 * MINUTE_MS;
 
-/// A marker may be on its way to an owner for this many milliseconds after its creation: as long as
-/// a write waits for a silent owner, plus the difference of two clocks.
-pub(crate) const MARKER_SPREADS_MS: u64 = 1_000;
+/// A write may be on its way to an owner for this many milliseconds after its stamp: as long as
+/// it waits for a silent owner, plus the difference of two clocks.
+pub(crate) const WRITE_SPREADS_MS: u64 = 1_000;
 
 /// Writes reuse an empty record for this many milliseconds after its last write. The sweep waits
 /// twice as long before it ends the record, so that no addition is still on its way.
@@ -97,6 +94,14 @@ pub(crate) const FIRST_ATTEMPT: Duration = Duration::from_millis(600);
 /// Time for the last or only attempt of a write to find an owner, as for the commit of a request.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The same for a group under a lock. If its owner has crashed, the commands that wait for that lock
+/// must still get it within the default of `resp.wait_max`.
+pub(crate) const GROUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A script or transaction with this many drafts begins none for a key that it only reads. It may read
+/// far more keys than fit into memory, but reads only a few twice.
+pub(crate) const READ_DRAFTS_MAX: usize = 64;
+
 /// First pause before a command starts again because its record has ended. Each further pause is
 /// twice as long.
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -111,93 +116,20 @@ pub(crate) const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// them, and the read still has time for the answers of the other owners.
 pub(crate) const WAIT_STEPS: u32 = 8;
 
-/// Life of the lease under which a node runs the scripts of one key, in milliseconds. After a crash,
-/// the lease expires within the default of `resp.wait_max`.
-pub(crate) const LEASE_MS: u64 = 3_000;
+/// While another node waits for a lock, no turn begins this long after its grant. A full pipeline
+/// needs less, even if its key must be fetched over a long distance.
+pub(crate) const LOCK_SHARED_FOR: Duration = Duration::from_millis(500);
 
-/// A script renews its lease after this time.
-pub(crate) const LEASE_RENEWED_AFTER: Duration = Duration::from_secs(1);
+/// How long a node keeps a lock for the next command of a client on the same machine.
+pub(crate) const LOCK_LINGER: Duration = Duration::from_millis(2);
 
-/// How long further scripts of a node may begin under one lease, on a fast network.
-pub(crate) const LEASE_SHARED_FOR: Duration = Duration::from_millis(100);
-
-/// While other nodes wait, a lease serves only the scripts that arrive up to this long after its
-/// creation. Passing a lease on takes about as long on a fast network.
-pub(crate) const WANTED_LEASE_SHARED_FOR: Duration = Duration::from_millis(5);
-
-/// How often a waiting node probes the holder and the owners of a lease that lasts unusually long.
-pub(crate) const LEASE_PROBED_EVERY: Duration = Duration::from_millis(50);
-
-/// How long a node keeps a lease for the next script of a client on the same machine.
-pub(crate) const LEASE_LINGER: Duration = Duration::from_millis(2);
-
-/// Longest pause between two looks at a lease that another node has.
-pub(crate) const LEASE_POLL_MAX: Duration = Duration::from_millis(8);
-
-/// Between two looks at a lease, a node pauses for the age of the lease divided by this. So the
-/// node notices the end of a short lease at once.
-pub(crate) const LEASE_POLL_DIVISOR: u32 = 16;
-
-/// On a slow network, a lease is shared for this many *creation times*: the time that it takes to
-/// create a lease. Otherwise most of the time would go into passing leases on.
-pub(crate) const SHARED_LEASE_CREATIONS: u32 = 10;
-
-/// The first lease of a burst is shared for this many creation times, even if other nodes wait. So
-/// the winners are decided early, and the commands on those nodes need no turns.
-pub(crate) const FIRST_LEASE_CREATIONS: u32 = 4;
-
-/// A wanted lease lasts this many creation times: its creation, a snapshot, a commit and its end.
-pub(crate) const USUAL_LEASE_CREATIONS: u32 = 4;
-
-/// A command for a quiet key has its turn within this many creation times, because it waits only for
-/// a read and for the lease.
-pub(crate) const QUIET_WAIT_CREATIONS: u32 = 4;
-
-/// A node that is not next leaves a free lease alone for as long as this many attempts to take it.
-/// The first attempt of the next node may have begun before the lease was free.
-pub(crate) const LEFT_FREE_ATTEMPTS: u32 = 2;
-
-/// The longest time for which a free lease is left to the next node, which may have stopped
-/// waiting. It is a third of [`CLAIM_WAIT_MAX`].
-pub(crate) const LEFT_FREE_MAX: Duration = Duration::from_millis(333);
-
-/// A snapshot delays its first group commit by the creation time of a lease divided by this. The
-/// other waiting commands join the group meanwhile, which saves them a second commit.
-pub(crate) const GROUP_DELAY_DIVISOR: u32 = 16;
-
-/// Keys of one script or transaction whose turns it takes. Each costs up to three round trips, and
-/// with 100 ms all must fit into the default of `resp.wait_max`. Locks and limiters have at most five.
+/// Keys of one script or transaction whose turns it takes. Each costs a round trip and the wait for the
+/// other nodes, and all must fit into `resp.wait_max`. Locks and limiters have at most five.
 pub const TURNS_MAX: usize = 8;
 
-/// While a member is silent, a command such as `DEL` waits this long for its turn, and then goes on
-/// without it. A write waits as long for a silent owner.
-pub(crate) const CLAIM_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// That wait is at most `resp.wait_max` divided by this, so that time is left for the write.
-pub(crate) const CLAIM_WAIT_DIVISOR: u32 = 2;
-
-/// A member counts as silent after so many looks in a row. One look could follow a pause of this
-/// node, and precede the answer that has arrived meanwhile.
-pub(crate) const SILENT_LOOKS_MIN: u32 = 2;
-
-/// Life of an intent in milliseconds. Scripts begin under it for half of that time, so it outlasts
-/// each script of up to 30 s. An intent that is left behind only makes commands take turns.
-pub(crate) const INTENT_MS: u64 = MINUTE_MS;
-
-/// A command that adds or removes members skips its turn if it has queued this long, and its node
-/// has neither a copy nor snapshots. On a busy connection, the replies for sessions wait behind it.
-pub(crate) const MEMBERS_QUEUED_MAX: Duration = Duration::from_millis(100);
-
-/// Bytes of the edits in one group commit. That many fit into the smallest frame, and reach an
-/// owner long before the lease expires. A command whose edits do not fit waits for the group.
-pub(crate) const GROUP_BYTES_MAX: usize = 64 << 10;
-
-/// After a write has found memory full, a node takes no snapshots for this long. An owner refuses a
-/// group of edits as a whole, but removals and expiries must still work.
+/// After a write has found memory full, no group has the writes of several commands for this long. An
+/// owner refuses a group as a whole, but removals and expiries must still work.
 pub(crate) const FULL_REMEMBERED_FOR: Duration = Duration::from_secs(10);
-
-/// How often a waiting command checks whether it still needs its turn.
-pub(crate) const CLAIM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Slots that a scan reads at once.
 pub(crate) const SCAN_SLOTS_MAX: u16 = 64;
@@ -220,6 +152,5 @@ const _: () = assert!(EMPTY_REUSED_MS as u128 > 2 * COMMIT_TIMEOUT.as_millis());
 const _: () = assert!(EDIT_BYTES_MAX < FRAME_BYTES_MAX / 4 * 3);
 const _: () =
     assert!(4 * FIELDS_AT_ONCE + 16 < EDITS_MAX && FIELDS_MAX + 16 < RECORD_ATTRIBUTES_MAX);
-const _: () = assert!(LEASE_MS > 2 * LEASE_RENEWED_AFTER.as_millis() as u64 + SKEW_MS_MAX);
-const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX && GROUP_BYTES_MAX / 16 <= EDITS_MAX);
+const _: () = assert!(PART_BYTES / 16 + 16 < EDITS_MAX);
 const _: () = assert!(session::Slot::COUNT.is_multiple_of(SWEEP_STEPS));

@@ -2,24 +2,26 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::limits::TICK_MS;
 use protocol::{
-    ClockState, Commit, CommitOutcome, Copies, CopyUse, Event, KeyRange, Lifecycle, MemberName,
-    Node, OpenOutcome, Options, OwnCopies, RangePage, ReasonToAsk, Ticket, TrustChange, View,
-    is_past_provisional_expiry,
+    Ack, ClockState, Commit, CommitOutcome, Copies, CopyUse, Event, KeyRange, Lifecycle, LockState,
+    MemberName, Node, OpenOutcome, Options, OwnCopies, RangePage, ReasonToAsk, Ticket, TrustChange,
+    View,
 };
 use session::{
     ABSOLUTE_TIMEOUT_MS_MAX, Incarnation, SessionHeader, SessionKey, SessionLimits, Time,
-    VersionVector,
+    Timestamp, VersionVector,
 };
 use tokio::sync::broadcast::{Receiver, Sender};
 
 use crate::limits::SWEEP_INTERVAL;
-use crate::{Host, Message, NewSession, Result, Settings, WeakKeyspace};
+use crate::{Host, Lock, Message, NewSession, Result, Settings, WeakKeyspace};
 
 pub(crate) type Keyspace = crate::Keyspace<TestHost>;
 
@@ -34,17 +36,25 @@ pub(crate) struct TestHost {
     evicts_keys: bool,
     /// If false, this handle must fetch the records.
     pub(crate) has_copies: bool,
-    pub(crate) has_silent_member: bool,
+    /// The tickets of the locks that were granted.
+    granted: Arc<Mutex<BTreeSet<Ticket>>>,
+    /// How often a handle has asked for a lock.
+    pub(crate) locks: Arc<AtomicU64>,
+    /// The channels of the messages that were sent.
+    pub(crate) published: Arc<Mutex<Vec<String>>>,
     /// The number of edits in each commit for which a command has waited.
     pub(crate) commits: Arc<Mutex<Vec<usize>>>,
     /// How often a handle has fetched records.
     pub(crate) fetches: Arc<Mutex<usize>>,
-    /// What the next fetch finds instead, as on an owner that has missed writes.
-    pub(crate) stale_page: Arc<Mutex<Option<RangePage>>>,
     /// While a test holds it, commits take effect but get no answer.
     pub(crate) acknowledgements: Arc<tokio::sync::Mutex<()>>,
     /// While a test holds it, the records that a fetch has read do not arrive.
     pub(crate) fetched_pages: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A handle for a command that arrives now.
+pub(crate) fn command(keys: &Keyspace) -> Keyspace {
+    keys.for_command(tokio::time::Instant::now())
 }
 
 impl TestHost {
@@ -76,10 +86,11 @@ impl TestHost {
             life_ms_max: Arc::new(u64::MAX.into()),
             evicts_keys,
             has_copies: true,
-            has_silent_member: false,
+            granted: Arc::default(),
+            locks: Arc::default(),
+            published: Arc::default(),
             commits: Arc::default(),
             fetches: Arc::default(),
-            stale_page: Arc::default(),
             acknowledgements: Arc::default(),
             fetched_pages: Arc::default(),
         }
@@ -166,10 +177,18 @@ impl TestHost {
         }
     }
 
+    fn poll_event(&self) -> Option<Event> {
+        let event = self.node.lock().poll_event()?;
+        if let Event::Locked(ticket, true) = event {
+            self.granted.lock().insert(ticket);
+        }
+        Some(event)
+    }
+
     /// Without a peer, the node has the event at once.
     fn next_event(&self) -> Event {
         loop {
-            if let Some(event) = self.node.lock().poll_event() {
+            if let Some(event) = self.poll_event() {
                 return event;
             }
             self.step();
@@ -218,6 +237,28 @@ impl TestHost {
     }
 }
 
+struct TestLock {
+    host: TestHost,
+    ticket: Ticket,
+}
+
+impl Lock for TestLock {
+    fn state(&self) -> LockState {
+        let state = self.host.with_node(|node, now| node.lock_state(self.ticket, now));
+        if state == LockState::Unwanted && !self.host.has_copies {
+            LockState::Wanted
+        } else {
+            state
+        }
+    }
+}
+
+impl Drop for TestLock {
+    fn drop(&mut self) {
+        self.host.with_node(|node, now| node.unlock(self.ticket, now));
+    }
+}
+
 impl Host for TestHost {
     fn settings(&self) -> Settings {
         Settings {
@@ -225,7 +266,6 @@ impl Host for TestHost {
             key_bytes_max: 2 << 20,
             evicts_keys: self.evicts_keys,
             frame_bytes_max: protocol::limits::FRAME_BYTES_MAX,
-            ack_required: false,
             session_limits: SessionLimits::default(),
             has_user_limit: false,
         }
@@ -266,39 +306,40 @@ impl Host for TestHost {
     }
 
     /// Each keyspace on this host stands for a node of its own.
-    fn is_own_process(&self, _: Incarnation) -> bool {
-        false
+    async fn lock(&self, key: SessionKey, stops_writes: bool) -> Result<Arc<dyn Lock>> {
+        let ticket = Ticket(1 + self.locks.fetch_add(1, Relaxed));
+        let lock = Arc::new(TestLock { host: self.clone(), ticket });
+        self.with_node(|node, now| node.lock(ticket, key, stops_writes, now));
+        loop {
+            while self.poll_event().is_some() {}
+            if self.granted.lock().contains(&ticket) {
+                return Ok(lock);
+            }
+            match self.peer {
+                Some(_) => self.step(),
+                None => tokio::time::sleep(Duration::from_millis(1)).await,
+            }
+        }
     }
 
-    fn misses_probe(&self, _: Incarnation) -> bool {
-        false
-    }
-
-    fn has_silent_member(&self) -> bool {
-        self.has_silent_member
+    fn next_timestamp(&self, _: SessionKey) -> Timestamp {
+        self.with_node(Node::next_timestamp)
     }
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
         *self.fetches.lock() += 1;
         self.with_node(|node, now| {
-            let must_confirm = node
-                .store()
-                .sessions_in(range.first..=range.last)
-                .any(|(_, record)| is_past_provisional_expiry(record, now));
             let may_lack =
                 node.own_copies(range.first, CopyUse::Hint, now).is_ok_and(|it| it.may_lack());
-            let may_fetch = !self.has_copies || self.peer.is_some() || must_confirm || may_lack;
+            let may_fetch = !self.has_copies || self.peer.is_some() || may_lack;
             assert!(may_fetch, "this node has all copies");
             node.read_range(Ticket(0), range.clone(), now.plus(1_000), now);
         });
-        let mut page = loop {
+        let page = loop {
             if let Event::RangeRead(_, page) = self.next_event() {
                 break page.ok_or(crate::KeyspaceError::NotReady)?;
             }
         };
-        if let Some(stale) = self.stale_page.lock().take() {
-            page = stale;
-        }
         if self.fetched_pages.try_lock().is_err() {
             drop(self.fetched_pages.lock().await);
         }
@@ -325,7 +366,7 @@ impl Host for TestHost {
             lifecycle: Lifecycle::Create(header),
             context: VersionVector::new(),
             edits: new.edits.to_vec(),
-            level: new.level,
+            level: Ack::All,
         })
     }
 
@@ -342,7 +383,8 @@ impl Host for TestHost {
         self.execute(commit);
     }
 
-    fn publish(&self, _: &[u8], _: &[u8]) -> u64 {
+    fn publish(&self, channel: &[u8], _: &[u8]) -> u64 {
+        self.published.lock().push(channel.escape_ascii().to_string());
         0
     }
 

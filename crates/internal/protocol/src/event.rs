@@ -107,6 +107,8 @@ pub enum Event {
     Committed(Ticket, CommitOutcome),
     /// The answer to `read_range`; `None` if an owner that must answer did not.
     RangeRead(Ticket, Option<RangePage>),
+    /// The answer to `lock`; false if the request has ended without the lock.
+    Locked(Ticket, bool),
     /// A session began or ended, if [`report_sessions`](crate::Node::report_sessions) was called.
     /// Normally one node reports it (rule D11).
     Session(SessionEvent),
@@ -132,9 +134,10 @@ impl Event {
     #[must_use]
     pub const fn ticket(&self) -> Option<Ticket> {
         match self {
-            Self::Opened(ticket, _) | Self::Committed(ticket, _) | Self::RangeRead(ticket, _) => {
-                Some(*ticket)
-            }
+            Self::Opened(ticket, _)
+            | Self::Committed(ticket, _)
+            | Self::RangeRead(ticket, _)
+            | Self::Locked(ticket, _) => Some(*ticket),
             Self::Session(_)
             | Self::Synced(_)
             | Self::Behind(..)

@@ -17,7 +17,7 @@
 //!
 //! ```text
 //! node
-//! read                                what the answers of the owners prove
+//! read  locks                         what the answers of the owners prove; who has a key
 //! commit  repair  handoff  memory     who executes, compares, drops, evicts
 //! outbox  reporter  unsynced          what peers lack, who reports, what waits for the log
 //! users  ends  touches                what ends together, who counts an end, which uses wait
@@ -49,6 +49,7 @@ mod handoff;
 mod lanes;
 pub mod limits;
 mod liveness;
+mod locks;
 mod member_list;
 mod membership;
 mod memory;
@@ -86,14 +87,15 @@ pub use handoff::HandoffProgress;
 pub use liveness::{
     ClockState, Heartbeat, Liveness, LivenessEvent, neighbours, next_heartbeat_after,
 };
+pub use locks::LockState;
 pub use member_list::{ListReport, ListStanding, ListState, ListedMember, MemberList, PeerNeed};
 pub use membership::{
     AbsentMember, CommandError, Copies, Layout, Member, MemberName, MembershipCommand,
     MembershipState, Placement, View, Zone,
 };
 pub use message::{
-    Batch, Commit, DeltaRefusal, Envelope, Lane, Lifecycle, MemoryPressure, Message, Supply,
-    Transmit, send_in_order,
+    Batch, Commit, DeltaRefusal, Envelope, GroupedWrite, Lane, Lifecycle, LockRequest,
+    MemoryPressure, Message, Supply, Transmit, send_in_order,
 };
 pub use node::{CopyUse, Lag, Node, OverduePeer, OwnCopies};
 pub use options::{Options, UserLimit};
@@ -104,5 +106,4 @@ pub use standing::{Standing, StandingEvent};
 pub use store::{ApplyOutcome, Digest, StateRef, Store};
 pub use touches::TouchedCopy;
 pub use unavailable::UnavailableReason;
-pub use users::is_past_provisional_expiry;
 pub use violation::Violation;

@@ -248,9 +248,24 @@ pub const EVICT_ABOVE_PERCENT: usize = 90;
 /// (rule M1). A sign-in ends the session that it replaces, so 5 % is enough.
 pub const RESERVED_ABOVE_PERCENT: usize = 95;
 
-/// Percentage of the memory limit up to which the Redis port may create leases (rule M1). Each leaves
-/// 24 bytes for a minute, so with the smallest limit there is room for 500 leases a second.
-pub const LEASES_UP_TO_PERCENT: usize = 105;
+/// Requests for locks that a shard keeps as an owner. A node has about one for each key whose command
+/// is running, and each takes about 150 bytes.
+pub const LOCK_ENTRIES_MAX: usize = 16_384;
+
+/// A request for a lock, and its answer, are repeated after this many milliseconds. Only a full queue
+/// or a new link drops them.
+pub const LOCK_REPEAT_MS: u64 = 500;
+
+/// An owner remembers the end of a lock for this many milliseconds. That is longer than a node without
+/// a copy takes from a read to its write.
+pub const LOCK_LINGER_MS: u64 = 500;
+
+/// A request for a lock is late after this many milliseconds plus [`STALLED_ROUND_TRIPS`]. The lock of
+/// a quiet key has ended by then, so it causes no probe.
+pub const LOCK_PROBE_MS: u64 = 100;
+
+/// Writes in a group. Half a batch, so that they usually reach the other owners together.
+pub const GROUP_WRITES_MAX: usize = BATCH_DELTAS_MAX / 2;
 
 /// Percentage of the memory limit above which a process that takes sessions over evicts those of
 /// signed-in users too (rule M2). By default its container has 200 %, and the process needs up to

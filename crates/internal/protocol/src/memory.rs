@@ -8,8 +8,8 @@ use session::{EndReason, Incarnation, Session, SessionKey, Slot, Time, Tombstone
 use crate::cluster::Cluster;
 use crate::limits::{
     EVICT_ABOVE_PERCENT, EVICT_PER_TICK_MAX, EVICTED_KEPT_MS, EXPIRED_KEPT_MS,
-    LEASES_UP_TO_PERCENT, MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, RESERVED_ABOVE_PERCENT,
-    SURPLUS_KEPT_PERCENT, TOMBSTONES_PERCENT,
+    MEMORY_PRESSURE_VALID_MS, RECORD_KEPT_MS, RESERVED_ABOVE_PERCENT, SURPLUS_KEPT_PERCENT,
+    TOMBSTONES_PERCENT,
 };
 use crate::message::MemoryPressure;
 use crate::outbox::Outbox;
@@ -155,13 +155,6 @@ impl Memory {
         } else {
             limit.saturating_sub(store.bytes())
         }
-    }
-
-    /// Bytes with which a lease of the Redis port may begin. Without leases, a full cluster would give
-    /// a one-time code to two clients.
-    // Rule memory-pressure (M1).
-    pub(crate) const fn room_for_leases(&self, store: &Store) -> usize {
-        (self.bytes_max / 100).saturating_mul(LEASES_UP_TO_PERCENT).saturating_sub(store.bytes())
     }
 
     /// True while the eviction of a surplus goes on. Tombstones cannot be evicted, and must not

@@ -12,6 +12,9 @@
 //! node ◄─ Forwarded ─── owner
 //! owner ─── Confirm ──► backup         behind the batch with these edits, if the node is distant
 //! node ◄─ Confirmed ─── backup
+//! node ──── Lock ─────► owner          for the atomic commands of the Redis port
+//! node ◄─── Locked ──── owner
+//! node ─── Unlock ────► owner
 //!
 //! owner ──── Root ────► owner          repair: the left side catches up with the right
 //! owner ◄ Same|Digests─ owner
@@ -267,9 +270,39 @@ pub enum Message {
         /// The outcome, once as many owners have sent it as its report says.
         receipt: CommitReceipt,
     },
+    /// Asks for the lock of a key. Answered by `Locked`.
+    Lock(LockRequest),
+    /// As far as the sender is concerned, the receiver has the lock.
+    Locked(LockRequest),
+    /// The sender has ended its lock, or its wait.
+    Unlock(LockRequest),
+}
+
+/// A request for the lock of a key of the Redis port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LockRequest {
+    /// The key of the user whose sessions are the records.
+    pub key: SessionKey,
+    /// Number of the request, unique per asker.
+    pub number: u64,
+    /// The owner that orders the requests, as the asker sees it.
+    pub decider: Incarnation,
+    /// True if the owners must refuse plain writes meanwhile.
+    pub stops_writes: bool,
 }
 
 impl Message {
+    /// True if only the latest wire version has this message.
+    pub(crate) const fn needs_latest_wire(&self) -> bool {
+        matches!(
+            self,
+            Self::Lock(_)
+                | Self::Locked(_)
+                | Self::Unlock(_)
+                | Self::Forward { commit: Commit { lifecycle: Lifecycle::Group(_), .. }, .. }
+        )
+    }
+
     /// True if a running receiver answers this message.
     // Rule suspect-silent-peers (D1).
     #[must_use]
@@ -281,7 +314,8 @@ impl Message {
             | Self::Forward { .. }
             | Self::Root { .. }
             | Self::Compare { .. }
-            | Self::Need { .. } => true,
+            | Self::Need { .. }
+            | Self::Lock(_) => true,
             Self::Ack { .. }
             | Self::Fetched { .. }
             | Self::FetchedRange { .. }
@@ -293,7 +327,9 @@ impl Message {
             | Self::List { .. }
             | Self::Supplied { .. }
             | Self::Compared { .. }
-            | Self::Pull => false,
+            | Self::Pull
+            | Self::Locked(_)
+            | Self::Unlock(_) => false,
         }
     }
 }
@@ -375,13 +411,41 @@ pub enum Lifecycle {
     /// Nothing changes; the outcome lists the sessions of the user with that key, or counts those of
     /// the population.
     List,
+    /// These writes to sessions of the user with that key take effect in one step.
+    Group(Vec<GroupedWrite>),
+}
+
+/// The write to one record in a [`Lifecycle::Group`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct GroupedWrite {
+    /// The record.
+    pub key: SessionKey,
+    /// Its header, if it begins.
+    pub header: Option<SessionHeader>,
+    /// The reason, if it ends.
+    pub end: Option<EndReason>,
+    /// The version that the executor must have.
+    pub context: VersionVector,
+    /// The edits, in order.
+    pub edits: Vec<Edit>,
+}
+
+impl From<GroupedWrite> for Commit {
+    fn from(GroupedWrite { key, header, end, context, edits }: GroupedWrite) -> Self {
+        let lifecycle = match (end, header) {
+            (Some(reason), _) => Lifecycle::End(reason),
+            (None, Some(header)) => Lifecycle::Create(header),
+            (None, None) => Lifecycle::Keep,
+        };
+        Self { key, lifecycle, context, edits, level: Ack::All }
+    }
 }
 
 impl Lifecycle {
     /// True if the commit concerns all sessions of a user, and its key is the user's key.
     #[must_use]
     pub const fn is_for_user(&self) -> bool {
-        matches!(self, Self::EndAll(_) | Self::List)
+        matches!(self, Self::EndAll(_) | Self::List | Self::Group(_))
     }
 
     /// The header of a session that begins.
@@ -389,7 +453,7 @@ impl Lifecycle {
     pub const fn header(&self) -> Option<&SessionHeader> {
         match self {
             Self::Create(header) | Self::Replace(header, _) => Some(header),
-            Self::Keep | Self::End(_) | Self::EndAll(_) | Self::List => None,
+            Self::Keep | Self::End(_) | Self::EndAll(_) | Self::List | Self::Group(_) => None,
         }
     }
 }

@@ -107,7 +107,9 @@ pub enum UnavailableReason {
         counted: usize,
     },
     /// This process refuses writes, because a higher side of a split serves (rule G13).
-    #[display("this node has stopped serving, because nodes that it cannot reach serve its visitors")]
+    #[display(
+        "this node has stopped serving, because nodes that it cannot reach serve its visitors"
+    )]
     Withdrawn,
     /// This process is about to stop.
     #[display("draining")]

@@ -57,6 +57,10 @@ impl Unsynced {
         let without_disk = match commit.lifecycle {
             Lifecycle::End(reason) => WithoutDisk::of_end(reason),
             Lifecycle::EndAll(_) => WithoutDisk::Fails,
+            Lifecycle::Group(ref writes) => match writes.iter().rev().find_map(|it| it.end) {
+                Some(reason) => WithoutDisk::of_end(reason),
+                None => return,
+            },
             _ if commit.edits.iter().any(is_exchange) => WithoutDisk::Leaves,
             Lifecycle::Create(_) | Lifecycle::Replace(..) | Lifecycle::Keep | Lifecycle::List => {
                 return;
@@ -97,6 +101,7 @@ impl Unsynced {
                     Some(WithoutDisk::Leaves)
                 }
                 Event::RangeRead(..)
+                | Event::Locked(..)
                 | Event::Opened(..)
                 | Event::Session(_)
                 | Event::Behind(..)
@@ -161,7 +166,10 @@ impl Unsynced {
                 | Message::List { .. }
                 | Message::Need { .. }
                 | Message::Supplied { .. }
-                | Message::Pull => None,
+                | Message::Pull
+                | Message::Lock(_)
+                | Message::Locked(_)
+                | Message::Unlock(_) => None,
             };
             let Some((part, without_disk)) = journal.awaited().zip(waits) else {
                 return Some(transmit);

@@ -115,11 +115,9 @@ impl Frame {
 
     /// The same, appended to `bytes`.
     pub fn encode_into(&self, bytes: &mut Vec<u8>) {
-        bytes.push(if matches!(self, Self::ListReport(_)) {
-            WIRE_VERSION
-        } else {
-            WIRE_VERSION_MIN
-        });
+        let is_latest = matches!(self, Self::ListReport(_))
+            || matches!(self, Self::Envelope(it) if it.message.needs_latest_wire());
+        bytes.push(if is_latest { WIRE_VERSION } else { WIRE_VERSION_MIN });
         match self {
             Self::Envelope(envelope) => encode_envelope(envelope, bytes),
             Self::Heartbeat(beat) => codec::encode(&(HEARTBEAT, beat), bytes),

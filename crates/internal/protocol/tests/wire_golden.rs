@@ -49,10 +49,10 @@ fn a_batch_is_also_read_in_its_plain_form() {
 
 /// Tests rules version-overlap (W2) and list-changes-in-two-steps (G15).
 #[test]
-fn only_a_list_report_has_the_latest_version() {
+fn only_list_reports_locks_and_groups_have_the_latest_version() {
     for (label, frame) in frames() {
-        let is_report = matches!(frame, Frame::ListReport(_));
-        assert_eq!(frame.encode()[0] > WIRE_VERSION_MIN, is_report, "{label}");
+        let is_new = matches!(frame, Frame::ListReport(_)) || label.contains("v8-");
+        assert_eq!(frame.encode()[0] > WIRE_VERSION_MIN, is_new, "{label}");
     }
 }
 
@@ -69,5 +69,5 @@ fn every_kind_of_message_is_recorded() {
             | Frame::ListReport(_) => None,
         })
         .collect();
-    assert!(kinds.into_iter().eq(0..19));
+    assert!(kinds.into_iter().eq(0..22));
 }

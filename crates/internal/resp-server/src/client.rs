@@ -20,7 +20,7 @@ use crate::limits::{
     COMMAND_BYTES_MAX, PIPELINED_SCRIPT_KEYS_MAX, REQUEST_BYTES_MAX, STRANGER_COMMAND_BYTES_MAX,
     TIGHT_IN_FLIGHT_MAX,
 };
-use crate::pipeline::{Job, Pipeline};
+use crate::pipeline::{Job, Order, Pipeline, confirmed_reply};
 use crate::refusals::Refusal;
 use crate::server::Shared;
 use crate::subscriptions::Subscriptions;
@@ -34,8 +34,8 @@ struct Waiting {
     request: Option<Request>,
     /// The memory that it takes.
     size: usize,
-    /// Its part in a transaction that needs turns or plans expiries, and the handle of all parts.
-    part: Option<(Part, Keyspace)>,
+    /// Its part in a transaction.
+    part: Option<Part>,
 }
 
 /// The commands after `MULTI`.
@@ -176,7 +176,11 @@ impl Client {
     /// Begins the first waiting command. Returns false if no command can begin yet.
     pub(crate) fn resume(&mut self) -> bool {
         let may_begin = self.waiting.front().is_some_and(|next| self.may_begin(next));
-        if !may_begin || !self.pipeline.has_room_for(1) {
+        if !may_begin {
+            return false;
+        }
+        if !self.pipeline.has_room_for(1) {
+            self.pipeline.unblock();
             return false;
         }
         let Some(next) = self.waiting.pop_front() else { return false };
@@ -240,6 +244,11 @@ impl Client {
             Ok(Command::Key(..) | Command::Connection(ConnectionCommand::Multi)) | Err(_) => true,
             Ok(Command::Connection(ConnectionCommand::Exec)) if self.may_overlap_exec() => true,
             Ok(Command::Keyspace(command)) if !pipelined_keys(command).is_empty() => true,
+            Ok(command) if self.prohibition(command).is_some() => true,
+            // The replies of its transaction wait for this command.
+            Ok(_) if waiting.part.as_ref().is_some_and(Part::is_held) => {
+                !self.pipeline.is_working()
+            }
             Ok(Command::Keyspace(_) | Command::Connection(_)) => self.pipeline.is_idle(),
         }
     }
@@ -264,10 +273,10 @@ impl Client {
         if let Some(refusal) = self.prohibition(&command) {
             return self.refuse(&refusal);
         }
-        let (part, keys) = part.unzip();
+        let keys = part.as_ref().and_then(Part::keys);
         let mut further_names = Vec::new();
         let name = match command {
-            Command::Key(name, KeyCommand::Get) if part.is_none() && self.answer_locally(&name) => {
+            Command::Key(name, KeyCommand::Get) if keys.is_none() && self.answer_locally(&name) => {
                 return;
             }
             Command::Key(ref name, _) => Some((database, name.clone())),
@@ -286,25 +295,43 @@ impl Client {
         let call =
             request.map(|request| Call { database, protocol, request, command: command.clone() });
         let keys = keys.unwrap_or_else(|| self.new_handle());
-        let confirmation = Some(execute::confirmation(self.shared.clone(), keys.clone(), &command));
         let is_unrepeatable = command.is_unrepeatable();
-        let work = execute::work(self.shared.clone(), keys, database, command, part.clone());
-        let mut work = match self.shared.migration.as_ref().zip(call) {
+        let order = part.as_ref().map_or_else(|| Order::of(&command), |it| it.order(&command));
+        let hold = part.as_ref().filter(|_| call.is_none()).and_then(Part::hold);
+        let (stored, unblock) = hold.unzip();
+        let shared = || self.shared.clone();
+        let confirmation =
+            execute::confirmation(shared(), keys.clone(), database, &command, stored);
+        let work = execute::work(shared(), keys, database, command, part.clone());
+        let (mut work, confirmation) = match self.shared.migration.as_ref().zip(call) {
             Some((migration, call)) => {
-                routing::route(self.shared.clone(), migration.clone(), call, part, work)
+                // A move relies on finished commands.
+                let local =
+                    work.then(|reply| confirmation.map(|error| confirmed_reply(reply, error)));
+                (routing::route(shared(), migration.clone(), call, part, local.boxed()), None)
             }
-            None => work,
+            None => (work, Some(confirmation)),
         };
         if !self.shared.agreement.serves() {
             work = routing::guard(self.shared.clone(), work);
         }
-        let job = Job { name, further_names, size, protocol, work, confirmation, is_unrepeatable };
+        let job = Job {
+            name,
+            further_names,
+            size,
+            protocol,
+            work,
+            confirmation,
+            unblock,
+            order,
+            is_unrepeatable,
+        };
         self.pipeline.submit(job);
     }
 
-    /// The keys for one command or transaction. A move relies on finished commands, so it defers nothing.
+    /// The keys for one command or transaction.
     fn new_handle(&self) -> Keyspace {
-        self.shared.client_keys.for_command(self.input_arrived, self.shared.migration.is_none())
+        self.shared.keyspace.for_command(self.input_arrived)
     }
 
     /// Answers `GET` straight from this node's store, if it can.
@@ -438,11 +465,11 @@ impl Client {
         if is_aborted {
             return Err(Refusal::AbortedTransaction);
         }
-        let valid: Vec<_> = commands.iter().map(|waiting| waiting.command.as_ref().ok()).collect();
-        let parts = transactions::plan(self.database, &valid);
-        let keys = self.new_handle();
+        let valid = commands.iter().map(|waiting| waiting.command.as_ref().ok());
+        let valid = Vec::from_iter(valid.map(|it| it.filter(|it| self.prohibition(it).is_none())));
+        let parts = transactions::plan(self.database, &valid, || self.new_handle());
         for (waiting, part) in commands.iter_mut().zip(parts) {
-            waiting.part = Some((part, keys.clone()));
+            waiting.part = Some(part);
         }
         self.pipeline.reply_with(|out| Reply::encode_array_length(commands.len(), out));
         debug_assert!(self.waiting.is_empty());

@@ -20,7 +20,7 @@ use crate::pipeline::Confirmation;
 use crate::refusals::Refusal;
 use crate::scripts::ScriptError;
 use crate::server::Shared;
-use crate::transactions::Part;
+use crate::transactions::{Part, Stored};
 use crate::{scripts, sorted_sets};
 
 /// How many keys of one command are read or deleted at the same time. Each may wait for other nodes.
@@ -80,19 +80,41 @@ pub(crate) async fn run(
     }
 }
 
-pub(crate) fn confirmation(shared: Arc<Shared>, keys: Keyspace, command: &Command) -> Confirmation {
+/// Waits until the writes of a command are stored and confirmed.
+pub(crate) fn confirmation(
+    shared: Arc<Shared>,
+    keys: Keyspace,
+    database: u8,
+    command: &Command,
+    stored: Option<Stored>,
+) -> Confirmation {
     let is_script = command.script().is_some();
     let adds = command.adds();
+    // The other keys of a transaction do not concern it.
+    let name = match command {
+        Command::Key(name, _) if stored.is_some() && !is_script => Some(name.clone()),
+        Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => None,
+    };
     Box::pin(async move {
-        keys.confirm_edits().await.err()?;
-        let error = if adds { KeyspaceError::Uncertain } else { KeyspaceError::Unavailable };
-        let refusal = if is_script { ScriptError::Interrupted.into() } else { error.into() };
+        if let Some(stored) = stored {
+            stored.wait().await;
+        }
+        let key = name.as_deref().map(|name| Key { database, name });
+        let error = keys.confirm(key).await.err()?;
+        let may_have_run = matches!(error, KeyspaceError::Unavailable | KeyspaceError::Uncertain)
+            || error == KeyspaceError::NotReady && keys.has_stored();
+        let refusal = match (may_have_run, is_script, adds) {
+            (false, ..) => error.into(),
+            (true, true, _) => ScriptError::Interrupted.into(),
+            (true, false, true) => KeyspaceError::Uncertain.into(),
+            (true, false, false) => KeyspaceError::Unavailable.into(),
+        };
         Some(shared.metrics.refuse(&refusal))
     })
 }
 
 /// `keys` is the handle for clients, or that of a script or a transaction.
-pub(crate) async fn run_for_key(
+async fn run_for_key(
     shared: &Shared,
     keys: &Keyspace,
     key: Key<'_>,
@@ -210,7 +232,8 @@ async fn run_for_keyspace(
             Reply::count(count)
         }
         KeyspaceCommand::Delete(names) if names.len() > DELETES_IN_TURN_MAX => {
-            keys.forget_expected_expiries();
+            keys.settle().await?;
+            keys.forget_reads();
             Reply::count(delete_all(&shared.keyspace, database, names.into_iter().collect()).await?)
         }
         KeyspaceCommand::Delete(names) => {
@@ -223,9 +246,16 @@ async fn run_for_keyspace(
         KeyspaceCommand::RenameIfAbsent(name, target) => {
             keys.rename(Key { database, name: &name }, &target, Condition::IfAbsent).await?.into()
         }
-        KeyspaceCommand::Keys(pattern) => list_keys(shared, database, &pattern).await?,
-        KeyspaceCommand::Scan(arguments) => scan(shared, database, &arguments).await?,
+        KeyspaceCommand::Keys(pattern) => {
+            keys.settle().await?;
+            list_keys(shared, database, &pattern).await?
+        }
+        KeyspaceCommand::Scan(arguments) => {
+            keys.settle().await?;
+            scan(shared, database, &arguments).await?
+        }
         KeyspaceCommand::Size => {
+            keys.settle().await?;
             let mut pages = Pages::new(keys, database);
             let mut count = 0;
             while let Some(names) = pages.next().await? {
@@ -235,7 +265,8 @@ async fn run_for_keyspace(
         }
         // Its reply decides nothing, so its deletions take no turns.
         KeyspaceCommand::Clear => {
-            keys.forget_expected_expiries();
+            keys.settle().await?;
+            keys.forget_reads();
             clear(&shared.keyspace, database).await?
         }
         KeyspaceCommand::Script(script) => scripts::run(shared, keys, database, *script).await?,
@@ -244,24 +275,28 @@ async fn run_for_keyspace(
             let mut known = Vec::new();
             for digest in digests {
                 consume_budget().await;
-                known.push(shared.scripts.texts.find(keys, &digest).await?.is_some().into());
+                known.push(
+                    shared.scripts.texts.find(&shared.keyspace, &digest).await?.is_some().into(),
+                );
             }
             Reply::Array(known)
         }
         KeyspaceCommand::ScriptFlush => {
-            shared.scripts.texts.clear(keys).await?;
+            shared.scripts.texts.clear(&shared.keyspace).await?;
             Reply::OK
         }
         KeyspaceCommand::Publish(channel, payload) => {
-            // A subscriber may read what the script has written before.
-            keys.confirm_edits().await?;
-            if let Err(error) = keys.publish(&channel, &payload) {
+            match keys.publish(&channel, &payload).await {
                 // After an error, Spring would leave its new session without an expiry.
-                let message = format!("a message, and dropped it: {error}");
-                shared.metrics.count_refusal("message", &message);
-                return Ok(Reply::Integer(0));
+                Err(error @ KeyspaceError::TooLarge(_)) => {
+                    let message = format!("a message, and dropped it: {error}");
+                    shared.metrics.count_refusal("message", &message);
+                    Reply::Integer(0)
+                }
+                published => {
+                    published.map(|()| Reply::count(shared.subscribers.count(&channel)))?
+                }
             }
-            Reply::count(shared.subscribers.count(&channel))
         }
     })
 }

@@ -2,19 +2,19 @@
 //!
 //! Some clients send the commands of all their requests through one connection. So commands for
 //! different names run at the same time. Commands for one name run in order, and replies keep the
-//! order of their commands. A command frees its names before its deferred edits are confirmed.
+//! order of their commands. A command frees its names before its deferred writes are confirmed.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, Join, Ready, join, ready};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use resp::{Protocol, Reply};
+use resp::{Command, Condition, KeyCommand, KeyspaceCommand, Protocol, Reply};
 
 use crate::limits::{BUFFERED_BYTES_MAX, IN_FLIGHT_MAX, READ_BYTES, SHORT_REPLY_BYTES_MAX};
-use crate::repeats::Batch;
+use crate::repeats::{self, Batch};
 
 /// What a command takes in memory besides its arguments and its future: entries in the queues.
 const COMMAND_OVERHEAD_BYTES: usize = 256;
@@ -22,8 +22,37 @@ const COMMAND_OVERHEAD_BYTES: usize = 256;
 /// A key: its database and its name.
 pub(crate) type Name = (u8, Bytes);
 
-/// Waits for the deferred edits of a command. It returns the error that replaces the reply.
+/// Waits for the deferred writes of a command. It returns the error that replaces the reply.
 pub(crate) type Confirmation = BoxFuture<'static, Option<Reply>>;
+
+/// Lets a confirmation end although it waits for later commands.
+pub(crate) type Unblock = Box<dyn Fn() + Send + Sync>;
+
+/// The order of a command among those for other names. A client that saves a session and then frees
+/// its lock relies on the next holder finding that session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Free,
+    /// It stores a string or fields.
+    Saves,
+    /// It may take or free a lock, so it waits for the replies to all earlier saves.
+    FollowsSaves,
+}
+
+impl Order {
+    pub(crate) fn of(command: &Command) -> Self {
+        use KeyCommand::{Delete, HashSet, HashSetMany, Script, Set, SetIfAbsent};
+        match command {
+            Command::Key(
+                _,
+                Delete | Script(_) | SetIfAbsent(_) | Set(_, Condition::IfAbsent, _),
+            )
+            | Command::Keyspace(KeyspaceCommand::Script(_)) => Self::FollowsSaves,
+            Command::Key(_, Set(..) | HashSet(_) | HashSetMany(_)) => Self::Saves,
+            Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => Self::Free,
+        }
+    }
+}
 
 /// A command that has not begun.
 pub(crate) struct Job {
@@ -36,6 +65,8 @@ pub(crate) struct Job {
     pub(crate) protocol: Protocol,
     pub(crate) work: BoxFuture<'static, Reply>,
     pub(crate) confirmation: Option<Confirmation>,
+    pub(crate) unblock: Option<Unblock>,
+    pub(crate) order: Order,
     /// True if the [`Batch`] has been told that this command must not run twice.
     pub(crate) is_unrepeatable: bool,
 }
@@ -54,6 +85,8 @@ impl Job {
             protocol,
             work,
             confirmation: None,
+            unblock: None,
+            order: Order::Free,
             is_unrepeatable: false,
         }
     }
@@ -62,8 +95,8 @@ impl Job {
 /// A command that waits for earlier commands.
 struct Blocked {
     job: Job,
-    /// How many of its names those commands still use.
-    busy_names: usize,
+    /// How many of its names those commands still use, plus one while it follows a save.
+    obstacles: usize,
 }
 
 /// What the pipeline remembers about a running command.
@@ -77,6 +110,7 @@ struct Ticket {
     reply_bytes: usize,
     protocol: Protocol,
     confirmation: Option<Confirmation>,
+    unblock: Option<Unblock>,
     is_unrepeatable: bool,
 }
 
@@ -95,6 +129,11 @@ pub(crate) struct Pipeline {
     /// Each name with an unfinished command, and the numbers of the commands that wait for that one.
     busy: BTreeMap<Option<Name>, VecDeque<u64>>,
     blocked: BTreeMap<u64, Blocked>,
+    /// The saves without a reply, and the commands that wait for them.
+    saves: BTreeSet<u64>,
+    after_saves: VecDeque<u64>,
+    /// The commands whose replies wait for the end of their transaction.
+    held: BTreeMap<u64, Unblock>,
     /// Commands that wait only for room for their reply.
     runnable: BTreeMap<u64, Job>,
     /// The memory of unfinished commands.
@@ -107,6 +146,19 @@ impl Pipeline {
     /// True if every command has its reply.
     pub(crate) fn is_idle(&self) -> bool {
         self.replies.is_empty()
+    }
+
+    /// False if the commands without a reply wait only for their confirmations.
+    pub(crate) fn is_working(&self) -> bool {
+        !self.busy.is_empty()
+    }
+
+    /// The next command lacks room. If the first reply waits for later commands, it must stop that.
+    pub(crate) fn unblock(&mut self) {
+        let is_exclusive = self.busy.contains_key(&None);
+        if let Some(unblock) = self.held.get(&self.first).filter(|_| !is_exclusive) {
+            unblock();
+        }
     }
 
     /// The number of commands from the first one without a reply on.
@@ -158,22 +210,30 @@ impl Pipeline {
         !self.is_idle() && self.busy.contains_key(&Some((database, name.clone())))
     }
 
-    /// Adds a command. One without a name needs an [idle](Self::is_idle) pipeline.
+    /// Adds a command. One without a name needs a pipeline that is not [working](Self::is_working).
     pub(crate) fn submit(&mut self, mut job: Job) {
-        debug_assert!(job.name.is_some() || self.is_idle());
+        debug_assert!(job.name.is_some() || !self.is_working());
         job.size +=
             size_of_val(&*job.work) + COMMAND_OVERHEAD_BYTES * (1 + job.further_names.len());
         self.commands_bytes += job.size;
         let number = self.first + self.replies.len() as u64;
         self.replies.push_back(None);
-        let mut busy_names = usize::from(!self.claim(job.name.clone(), number));
+        let mut obstacles = usize::from(!self.claim(job.name.clone(), number));
         for name in &job.further_names {
-            busy_names += usize::from(!self.claim(Some(name.clone()), number));
+            obstacles += usize::from(!self.claim(Some(name.clone()), number));
         }
-        if busy_names == 0 {
+        match job.order {
+            Order::Saves => drop(self.saves.insert(number)),
+            Order::FollowsSaves if !self.saves.is_empty() => {
+                self.after_saves.push_back(number);
+                obstacles += 1;
+            }
+            Order::FollowsSaves | Order::Free => {}
+        }
+        if obstacles == 0 {
             self.start(number, job);
         } else {
-            self.blocked.insert(number, Blocked { job, busy_names });
+            self.blocked.insert(number, Blocked { job, obstacles });
         }
     }
 
@@ -235,9 +295,13 @@ impl Pipeline {
             waiting.remove();
             return;
         };
+        self.remove_obstacle(number);
+    }
+
+    fn remove_obstacle(&mut self, number: u64) {
         if let Entry::Occupied(mut next) = self.blocked.entry(number) {
-            next.get_mut().busy_names -= 1;
-            if next.get().busy_names == 0 {
+            next.get_mut().obstacles -= 1;
+            if next.get().obstacles == 0 {
                 self.runnable.insert(number, next.remove().job);
             }
         }
@@ -246,11 +310,17 @@ impl Pipeline {
     /// A read is ready at once on a node that has the key. Its reply then counts before the next
     /// command begins.
     fn start(&mut self, number: u64, job: Job) {
-        let Job { name, further_names, size, protocol, mut work, confirmation, is_unrepeatable } =
-            job;
-        let names = Some((name, further_names));
-        let ticket =
-            Ticket { number, names, size, reply_bytes: 0, protocol, confirmation, is_unrepeatable };
+        let Job { name, further_names, size, protocol, mut work, confirmation, unblock, .. } = job;
+        let ticket = Ticket {
+            number,
+            names: Some((name, further_names)),
+            size,
+            reply_bytes: 0,
+            protocol,
+            confirmation,
+            unblock,
+            is_unrepeatable: job.is_unrepeatable,
+        };
         match (&mut work).now_or_never() {
             Some(reply) => self.finish(ticket, reply),
             None => self.running.push(join(ready(ticket), work)),
@@ -264,7 +334,7 @@ impl Pipeline {
             // Later replies cannot be sent before that of the first command.
             let is_blocking = *next.key() == self.first && self.output.is_empty();
             if unsent >= BUFFERED_BYTES_MAX && !is_blocking {
-                return;
+                return self.unblock();
             }
             let (number, job) = next.remove_entry();
             self.start(number, job);
@@ -284,12 +354,20 @@ impl Pipeline {
                 reply.encode(ticket.protocol, &mut encoded);
                 ticket.reply_bytes = encoded.len();
                 self.replies_bytes += ticket.reply_bytes;
-                let confirmed = confirmation.map(|error| error.unwrap_or(reply));
+                self.held.extend(ticket.unblock.take().map(|unblock| (ticket.number, unblock)));
+                let confirmed = confirmation.map(|error| confirmed_reply(reply, error));
                 return self.running.push(join(ready(ticket), confirmed.boxed()));
             };
-            reply = error.unwrap_or(reply);
+            reply = confirmed_reply(reply, error);
         }
         let Ticket { number, size, reply_bytes, protocol, is_unrepeatable, .. } = ticket;
+        self.held.remove(&number);
+        if self.saves.remove(&number) {
+            let first_save = self.saves.first().copied().unwrap_or(u64::MAX);
+            while let Some(next) = self.after_saves.pop_front_if(|next| *next < first_save) {
+                self.remove_obstacle(next);
+            }
+        }
         let reply = self.batch.handle_reply(reply, is_unrepeatable);
         self.commands_bytes -= size;
         self.replies_bytes -= reply_bytes;
@@ -313,6 +391,15 @@ impl Pipeline {
             self.replies.pop_front();
             self.first += 1;
         }
+    }
+}
+
+/// The `error` of a confirmation replaces the reply. But if nothing was stored because the command has
+/// failed, its own error names the cause.
+pub(crate) fn confirmed_reply(reply: Reply, error: Option<Reply>) -> Reply {
+    match (&reply, error) {
+        (Reply::Error(_), Some(error)) if repeats::has_not_run(&error) => reply,
+        (_, error) => error.unwrap_or(reply),
     }
 }
 
@@ -417,6 +504,30 @@ mod tests {
             assert_eq!(script.output(), output);
             assert!(script.pipeline.is_idle() && script.pipeline.unsent_bytes() == 0);
         }
+    }
+
+    #[test]
+    fn a_lock_is_freed_only_after_the_earlier_saves_of_its_connection() {
+        let mut script = Scripted::default();
+        let mut submit = |name: &'static str, order, id| {
+            let (release, released) = oneshot::channel::<()>();
+            let begun = script.begun.clone();
+            let work = async move {
+                begun.lock().push(id);
+                let _ = released.await;
+                Reply::Integer(id)
+            };
+            let job = Job::new(Some((0, name.into())), 0, Protocol::Resp2, work.boxed());
+            script.pipeline.submit(Job { order, ..job });
+            release
+        };
+        let save = submit("session", Order::Saves, 1);
+        drop(submit("lock", Order::FollowsSaves, 2));
+        let _later_save = submit("next", Order::Saves, 3);
+        assert_eq!(script.output(), "");
+        assert_eq!(*script.begun.lock(), [1, 3]);
+        drop(save);
+        assert_eq!(script.output(), ":1:2");
     }
 
     #[test]

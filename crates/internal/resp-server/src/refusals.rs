@@ -16,7 +16,7 @@ pub(crate) enum Refusal {
     Keyspace(#[from] KeyspaceError),
     #[error(transparent)]
     Script(#[from] ScriptError),
-    #[error("LOADING the key is busy: other commands have had its turn for too long; try again")]
+    #[error("LOADING the key is busy: other commands have held its lock for too long; try again")]
     BusyKey,
 
     #[error("NOAUTH Authentication required.")]

@@ -52,3 +52,8 @@ impl Batch {
         ))
     }
 }
+
+/// True for the error of a command that has taken no effect.
+pub(crate) fn has_not_run(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("LOADING "))
+}

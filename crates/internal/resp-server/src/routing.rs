@@ -28,7 +28,7 @@ pub(crate) fn route(
             // Before `run`: the holder of a turn may wait there for a cutover, which would wait for
             // this command.
             if let Some(part) = &part {
-                Box::pin(part.hold_turns(&shared)).await;
+                Box::pin(part.hold_turns()).await;
             }
             migration.run(&*shared, &call, local).await
         };

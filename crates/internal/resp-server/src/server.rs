@@ -45,8 +45,6 @@ pub(crate) struct Shared {
     pub(crate) replica: Replica,
     /// Its commands take no turns.
     pub(crate) keyspace: Keyspace,
-    /// The same keys, for the commands of clients.
-    pub(crate) client_keys: Keyspace,
     pub(crate) agreement: Arc<Agreement>,
     /// `None` without `resp.move_from` and `resp.move_to`.
     pub(crate) migration: Option<Arc<Migration>>,
@@ -106,7 +104,6 @@ impl Server {
         }
         Ok(Self(Arc::new(Shared {
             replica: replica.clone(),
-            client_keys: keyspace.for_clients(),
             keyspace,
             agreement: Arc::default(),
             migration,

@@ -202,7 +202,7 @@ mod tests {
         let mut subscriptions = Subscriptions::new(shared.clone());
         subscriptions.subscribe(Topic::Channel, vec!["c".into()]);
         for _ in 0..2 * AT_ONCE + 1 {
-            shared.keyspace.publish(b"c", &[0; MESSAGES_AT_ONCE_BYTES / AT_ONCE]).unwrap();
+            shared.keyspace.publish(b"c", &[0; MESSAGES_AT_ONCE_BYTES / AT_ONCE]).await.unwrap();
         }
         for expected in [AT_ONCE, AT_ONCE, 1] {
             assert_eq!(subscriptions.next().await.len(), expected);

@@ -1,44 +1,63 @@
 //! What the commands between `MULTI` and `EXEC` need beyond running like a pipeline: the turn of a
-//! key that they use in several steps, and the expiry that they are about to give a key.
+//! key that they use in several steps, and one step in which their writes are stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use keyspace::{Batch, Key, KeyspaceError, TURNS_MAX};
 use replica::Replica;
 use replica::keyspace::Keyspace;
-use resp::{Command, Condition, ConnectionCommand, ExpireIf, Expiry, KeyCommand, Reply, SetExpiry};
-use tokio::sync::{Mutex, OnceCell};
+use resp::{Command, ConnectionCommand, ExpireIf, Expiry, KeyCommand, Reply, SetExpiry};
+use tokio::sync::{OnceCell, watch};
 
 use crate::execute::{self, Outcome};
-use crate::pipeline::Name;
+use crate::limits::IN_FLIGHT_MAX;
+use crate::pipeline::{Name, Order, Unblock};
 use crate::server::Shared;
 
 /// The part of one command in its transaction. The turns end when the last part is dropped.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Part {
-    transaction: Arc<Transaction>,
-    /// True for the last command that sets the expiry of its key.
-    sets_last_expiry: bool,
+    /// `None` if the command takes a turn as it would alone.
+    transaction: Option<Arc<Transaction>>,
+    /// Its key only gets a plain write and then `EXPIRE`.
+    save: Option<Arc<Save>>,
 }
 
+/// The write stores the expiry, so the two are one step without a turn.
+struct Save {
+    expiry: Expiry,
+    /// Tells `EXPIRE` that the write has done so.
+    is_stored: AtomicBool,
+}
+
+/// Commands that run under the same turns.
 struct Transaction {
+    keys: Keyspace,
     /// The keys whose turns it takes, the most important first.
     turns: Vec<Name>,
-    /// The expiries that it gives to keys which it has written before.
-    expiries: Vec<(Name, Expiry)>,
-    /// The keys that only get a plain write and then `EXPIRE`. The write stores that expiry, so the
-    /// two are one step without a turn. The flag tells `EXPIRE` that the write has done so.
-    saves: BTreeMap<Name, (Expiry, AtomicBool)>,
     /// True if all its writes are deletions. They run even if the turns do not come.
     only_deletes: bool,
-    /// True if it ends the lease of a silent node.
-    takes_over: bool,
-    /// True if it runs without its turns while a node is silent.
-    may_proceed: bool,
+    /// True if it has a `RENAME` or a script.
+    may_move: bool,
+    /// True if it may free a lock, and saves nothing itself. Otherwise it would wait for itself, or the
+    /// transactions of a connection for each other.
+    follows_saves: bool,
+    /// Its commands for keys that have yet to finish.
+    unfinished: AtomicUsize,
     /// The first command begins the batch.
-    batch: OnceCell<keyspace::Result<Mutex<Batch<Replica>>>>,
+    batch: OnceCell<keyspace::Result<Batch<Replica>>>,
+    /// How often the writes so far have left early. Its drop follows that of `batch`, and tells that
+    /// all have left.
+    stores: watch::Sender<usize>,
+}
+
+/// Tells a command of a transaction when its writes have left.
+pub(crate) struct Stored {
+    stores: watch::Receiver<usize>,
+    /// The number of the store that has them.
+    awaited: Arc<AtomicUsize>,
 }
 
 /// What a transaction does with one key.
@@ -52,8 +71,8 @@ struct KeyUse {
     is_deciding: bool,
     /// How many commands only extend its life.
     extensions: usize,
-    /// The last command that sets an expiry after a write: its position, and that expiry.
-    last_expiry: Option<(usize, Expiry)>,
+    /// The last expiry that it gets after a write.
+    last_expiry: Option<Expiry>,
 }
 
 impl KeyUse {
@@ -75,77 +94,106 @@ impl KeyUse {
     }
 }
 
-/// One part for each command, or none if the commands can run as they would alone. A command is
-/// `None` if it only gets an error.
-pub(crate) fn plan(database: u8, commands: &[Option<&Command>]) -> Vec<Part> {
-    let uses = uses_of(database, commands);
-    // The first write may fail, and the next one needs its expiry.
-    let has_repeated_write = uses.values().any(|it| it.is_written && it.commands > 1);
-    let has_write = uses.values().any(|it| it.is_written);
-    let may_proceed = !uses.values().any(KeyUse::depends_on_turn)
-        && commands.iter().flatten().all(|command| command.script().is_none());
-    let mut relied_on = Vec::new();
-    let mut turns = Vec::new();
-    let mut other_written = Vec::new();
-    let mut other_read = Vec::new();
-    let mut expiries = Vec::new();
-    let mut saves = BTreeMap::new();
-    let mut sets_last_expiry = vec![false; commands.len()];
-    for (name, key_use) in uses {
-        if let Some((position, expiry)) = key_use.last_expiry {
-            sets_last_expiry[position] = true;
-            if key_use.is_save() {
-                saves.insert(name.clone(), (expiry, AtomicBool::new(false)));
-            } else {
-                expiries.push((name.clone(), expiry));
-            }
+/// One part for each command. A command is `None` if it only gets an error. `new_handle` makes the
+/// handle of a command.
+pub(crate) fn plan(
+    database: u8,
+    commands: &[Option<&Command>],
+    new_handle: impl Fn() -> Keyspace,
+) -> Vec<Part> {
+    let Plan { together, apart, saves } = Plan::of(database, commands);
+    let names = names_of(database, commands);
+    let mut parts = vec![Part::default(); commands.len()];
+    let mut begin = |turns: Vec<Name>, positions: &[usize]| {
+        let own = Vec::from_iter(positions.iter().filter_map(|position| commands[*position]));
+        let transaction = Arc::new(Transaction::new(new_handle(), turns, &own));
+        for position in positions {
+            parts[*position].transaction = Some(transaction.clone());
         }
-        if key_use.needs_turn() && key_use.depends_on_turn() {
-            relied_on.push(name);
-        } else if key_use.needs_turn() {
-            turns.push(name);
-        } else if key_use.is_written {
-            other_written.push(name);
-        } else {
-            other_read.push(name);
-        }
+    };
+    if !together.is_empty() {
+        begin(together, &Vec::from_iter(0..commands.len()));
     }
-    // With more keys, some would get no turn at all. So each command takes its own.
-    if relied_on.is_empty() && turns.len() + other_written.len() > TURNS_MAX {
-        turns.clear();
+    for name in apart {
+        let positions = (0..commands.len()).filter(|it| names[*it].as_ref() == Some(&name));
+        let positions = Vec::from_iter(positions);
+        begin(vec![name], &positions);
     }
-    turns.splice(..0, relied_on);
-    if turns.is_empty() && expiries.is_empty() && saves.is_empty() && !has_repeated_write {
-        return Vec::new();
-    }
-    // While the transaction has turns, none of its commands may wait for a further one.
-    if !turns.is_empty() {
-        turns.append(&mut other_written);
-        turns.append(&mut other_read);
-    }
-    let only_deletes =
-        commands.iter().flatten().all(|command| command.deletes() || !may_write(command));
-    let takes_over = is_limiter(commands) || (may_proceed && has_write);
-    let transaction = Arc::new(Transaction {
-        turns,
-        expiries,
-        saves,
-        only_deletes,
-        takes_over,
-        may_proceed,
-        batch: OnceCell::new(),
-    });
-    let mut parts = Vec::new();
-    for sets_last_expiry in sets_last_expiry {
-        parts.push(Part { transaction: transaction.clone(), sets_last_expiry });
+    for (part, name) in parts.iter_mut().zip(names) {
+        part.save = name.and_then(|name| saves.get(&name).cloned());
     }
     parts
 }
 
+/// What the keys of a transaction need.
+#[derive(Default)]
+struct Plan {
+    /// The keys whose turns all commands share.
+    together: Vec<Name>,
+    /// The keys whose commands each make a transaction of their own.
+    apart: Vec<Name>,
+    saves: BTreeMap<Name, Arc<Save>>,
+}
+
+impl Plan {
+    fn of(database: u8, commands: &[Option<&Command>]) -> Self {
+        let mut plan = Self::default();
+        let mut turns = Vec::new();
+        let mut other_written = Vec::new();
+        let mut other_read = Vec::new();
+        for (name, key_use) in uses_of(database, commands) {
+            if let Some(expiry) = key_use.last_expiry.filter(|_| key_use.is_save()) {
+                let save = Save { expiry, is_stored: AtomicBool::new(false) };
+                plan.saves.insert(name.clone(), Arc::new(save));
+            }
+            if key_use.needs_turn() && key_use.depends_on_turn() {
+                plan.together.push(name);
+            } else if key_use.needs_turn() {
+                turns.push(name);
+            } else if key_use.is_written {
+                other_written.push(name);
+            } else {
+                other_read.push(name);
+            }
+        }
+        // With more keys, some would get no turn at all. So each key takes its own, unless one of its
+        // commands would have to wait for the other keys.
+        if plan.together.is_empty() && turns.len() + other_written.len() > TURNS_MAX {
+            let has_one_name =
+                |it: &&Command| matches!(it, Command::Key(..)) && it.script().is_none();
+            if commands.len() < IN_FLIGHT_MAX && commands.iter().flatten().all(has_one_name) {
+                plan.apart = turns;
+            }
+            return plan;
+        }
+        plan.together.append(&mut turns);
+        // While the transaction has turns, none of its commands may wait for a further one.
+        if !plan.together.is_empty() {
+            plan.together.append(&mut other_written);
+            plan.together.append(&mut other_read);
+        }
+        plan
+    }
+}
+
+/// The key of each command that has only one.
+fn names_of(mut database: u8, commands: &[Option<&Command>]) -> Vec<Option<Name>> {
+    let mut names = Vec::new();
+    for command in commands {
+        if let Some(Command::Connection(ConnectionCommand::Select(selected))) = command {
+            database = *selected;
+        }
+        names.push(match command {
+            Some(Command::Key(name, _)) => Some((database, name.clone())),
+            Some(Command::Keyspace(_) | Command::Connection(_)) | None => None,
+        });
+    }
+    names
+}
+
 fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, KeyUse> {
     let mut uses: BTreeMap<Name, KeyUse> = BTreeMap::new();
-    for (position, command) in commands.iter().enumerate() {
-        let Some(command) = command else { continue };
+    for command in commands.iter().flatten() {
         if let Command::Connection(ConnectionCommand::Select(selected)) = command {
             database = *selected;
         }
@@ -154,7 +202,7 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
                 && let Some(key_use) = uses.get_mut(&(database, name.clone()))
                 && key_use.is_written
             {
-                key_use.last_expiry = Some((position, expiry));
+                key_use.last_expiry = Some(expiry);
             }
             if command.only_extends_life() {
                 let key_use = uses.entry((database, name.clone())).or_default();
@@ -180,22 +228,6 @@ fn uses_of(mut database: u8, commands: &[Option<&Command>]) -> BTreeMap<Name, Ke
     uses
 }
 
-/// True if the commands add to a counter, and otherwise only read, create or prolong keys.
-fn is_limiter(commands: &[Option<&Command>]) -> bool {
-    use KeyCommand::{AddDecimal, AddInteger, Set, SetIfAbsent};
-    let mut adds = false;
-    for command in commands.iter().flatten() {
-        match command {
-            Command::Key(_, AddInteger(..) | AddDecimal(..)) => adds = true,
-            Command::Key(_, SetIfAbsent(_) | Set(_, Condition::IfAbsent, _)) => {}
-            Command::Key(_, command) if command.only_extends_life() => {}
-            _ if may_write(command) => return false,
-            Command::Key(..) | Command::Keyspace(_) | Command::Connection(_) => {}
-        }
-    }
-    adds
-}
-
 const fn is_plain_write(command: &Command) -> bool {
     use KeyCommand::{GetAndExpire, HashSet, HashSetMany, Set, SetIfAbsent};
     match command {
@@ -213,19 +245,53 @@ fn may_write(command: &Command) -> bool {
 }
 
 impl Part {
-    /// Takes or renews the turns, for a command that a Redis may run. Redis gets the commands one by
-    /// one, so only the turns keep other transactions out. It also gets them if the turns do not come.
-    pub(crate) async fn hold_turns(&self, shared: &Shared) {
-        let transaction = &*self.transaction;
-        if !transaction.turns.is_empty()
-            && let Ok(batch) =
-                transaction.batch.get_or_init(|| transaction.begin(&shared.client_keys)).await
-        {
-            batch.lock().await.keep_turns().await;
+    /// The handle that all commands of its transaction share.
+    pub(crate) fn keys(&self) -> Option<Keyspace> {
+        Some(self.transaction.as_ref()?.keys.clone())
+    }
+
+    /// True if its reply waits until the last command of the transaction has run.
+    pub(crate) const fn is_held(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    pub(crate) fn order(&self, command: &Command) -> Order {
+        match (&self.transaction, Order::of(command)) {
+            (Some(transaction), _) if transaction.follows_saves => Order::FollowsSaves,
+            (Some(_), Order::FollowsSaves) => Order::Free,
+            (_, order) => order,
         }
     }
 
-    /// Runs a command for keys. All parts get the same handle.
+    /// What its reply waits for, and what ends that wait early. The writes are then stored in
+    /// several steps.
+    pub(crate) fn hold(&self) -> Option<(Stored, Unblock)> {
+        let transaction = self.transaction.as_ref()?;
+        let awaited = Arc::new(AtomicUsize::new(0));
+        let stored = Stored { stores: transaction.stores.subscribe(), awaited: awaited.clone() };
+        let transaction = Arc::downgrade(transaction);
+        let unblock = move || {
+            if let Some(transaction) = transaction.upgrade()
+                && *transaction.stores.borrow() < awaited.load(Relaxed)
+            {
+                if let Some(Ok(batch)) = transaction.batch.get() {
+                    batch.store();
+                }
+                transaction.stores.send_modify(|count| *count += 1);
+            }
+        };
+        Some((stored, Box::new(unblock)))
+    }
+
+    /// Takes the turns, for a command that a Redis may run. Redis gets the commands one by one, so only
+    /// the turns keep other transactions out. It also gets them if the turns do not come.
+    pub(crate) async fn hold_turns(&self) {
+        if let Some(transaction) = &self.transaction {
+            transaction.begin().await;
+        }
+    }
+
+    /// Runs a command for keys.
     pub(crate) async fn run(
         &self,
         shared: &Shared,
@@ -233,8 +299,10 @@ impl Part {
         database: u8,
         command: Command,
     ) -> Outcome {
-        let transaction = &*self.transaction;
-        let batch = match transaction.batch.get_or_init(|| transaction.begin(keys)).await {
+        let Some(transaction) = &self.transaction else {
+            return self.run_on(shared, keys, database, command).await;
+        };
+        let batch = match transaction.begin().await {
             Ok(batch) => batch,
             Err(_) if transaction.only_deletes && command.deletes() => {
                 execute::run(shared, &shared.keyspace, database, command).await?;
@@ -243,45 +311,69 @@ impl Part {
             }
             Err(error) => return Err(error.clone().into()),
         };
-        let keys = {
-            let mut batch = batch.lock().await;
-            // It goes on without a turn, because half a transaction does more harm than two at once.
-            batch.keep_turns().await;
-            batch.keys().clone()
-        };
-        let Command::Key(name, key_command) = &command else {
-            return execute::run(shared, &keys, database, command).await;
-        };
-        match transaction.saves.get(&(database, name.clone())) {
-            Some((expiry, is_stored)) if !self.sets_last_expiry => {
-                let is_set_nx = matches!(key_command, KeyCommand::SetIfAbsent(_));
-                let unwritten = if is_set_nx { Reply::Integer(0) } else { Reply::Null };
-                let keys = keys.setting_expiry(execute::expiry(*expiry));
-                let reply = execute::run(shared, &keys, database, command).await?;
-                is_stored.store(reply != unwritten, Relaxed);
-                return Ok(reply);
-            }
-            Some((_, is_stored)) if is_stored.load(Relaxed) => return Ok(Reply::Integer(1)),
-            None if self.sets_last_expiry => keys.end_planned_expiry(Key { database, name }),
-            Some(_) | None => {}
+        let outcome = self.run_on(shared, batch.keys(), database, command).await;
+        if transaction.unfinished.fetch_sub(1, Relaxed) == 1 {
+            batch.finish(transaction.may_move).await;
+        } else if shared.migration.is_some() {
+            // A move relies on finished commands.
+            batch.store();
         }
-        execute::run(shared, &keys, database, command).await
+        outcome
+    }
+
+    async fn run_on(
+        &self,
+        shared: &Shared,
+        keys: &Keyspace,
+        database: u8,
+        command: Command,
+    ) -> Outcome {
+        match (&self.save, &command) {
+            (Some(save), Command::Key(_, write)) if is_plain_write(&command) => {
+                let is_set_nx = matches!(write, KeyCommand::SetIfAbsent(_));
+                let unwritten = if is_set_nx { Reply::Integer(0) } else { Reply::Null };
+                let keys = keys.setting_expiry(execute::expiry(save.expiry));
+                let reply = execute::run(shared, &keys, database, command).await?;
+                save.is_stored.store(reply != unwritten, Relaxed);
+                Ok(reply)
+            }
+            (Some(save), _) if save.is_stored.load(Relaxed) => Ok(Reply::Integer(1)),
+            (Some(_) | None, _) => execute::run(shared, keys, database, command).await,
+        }
+    }
+}
+
+impl Stored {
+    /// Call it as soon as the command has run.
+    pub(crate) async fn wait(mut self) {
+        self.awaited.store(*self.stores.borrow_and_update() + 1, Relaxed);
+        // An error says that the transaction is over.
+        let _ = self.stores.changed().await;
     }
 }
 
 impl Transaction {
-    async fn begin(&self, keys: &Keyspace) -> keyspace::Result<Mutex<Batch<Replica>>> {
-        let turns: Vec<Key<'_>> = self.turns.iter().map(key_of).collect();
-        // A one-time code must not reach two clients, even if a node pauses.
-        let taker = keys.taking_over_if(self.takes_over).proceeding_if(self.may_proceed);
-        let turns = taker.take_turns(&turns).await?;
-        let mut expiries = Vec::new();
-        for (name, expiry) in &self.expiries {
-            expiries.push((key_of(name), execute::expiry(*expiry)));
+    fn new(keys: Keyspace, turns: Vec<Name>, commands: &[&Command]) -> Self {
+        let may_move = |command: &&Command| {
+            command.script().is_some() || command.changed_names().len() > 1 && !command.deletes()
+        };
+        let for_keys = commands.iter().filter(|it| !matches!(it, Command::Connection(_)));
+        Self {
+            keys,
+            turns,
+            only_deletes: commands.iter().all(|it| it.deletes() || !may_write(it)),
+            may_move: commands.iter().any(may_move),
+            follows_saves: commands.iter().any(|it| it.deletes() || it.script().is_some())
+                && commands.iter().all(|it| Order::of(it) != Order::Saves),
+            unfinished: AtomicUsize::new(for_keys.count()),
+            batch: OnceCell::new(),
+            stores: watch::Sender::new(0),
         }
-        let mut batch = keys.begin_transaction(turns, &expiries);
-        // The first turn may have ended during the wait for the last.
-        if batch.keep_turns().await { Ok(Mutex::new(batch)) } else { Err(KeyspaceError::NotReady) }
+    }
+
+    async fn begin(&self) -> &keyspace::Result<Batch<Replica>> {
+        let turns = || Vec::from_iter(self.turns.iter().map(key_of));
+        self.batch.get_or_init(|| async { self.keys.begin_batch(&turns()).await }).await
     }
 }
 
@@ -305,64 +397,40 @@ mod tests {
         commands
     }
 
-    /// The names whose turns these commands take, and those with a planned expiry.
+    /// The names whose turns these commands share, and those that each take their own.
     fn planned(lines: &str) -> [String; 2] {
         let commands = parsed(lines);
-        let parts = plan(0, &commands.iter().map(Option::as_ref).collect::<Vec<_>>());
-        let Some(Part { transaction, .. }) = parts.first() else { return Default::default() };
+        let plan = Plan::of(0, &commands.iter().map(Option::as_ref).collect::<Vec<_>>());
         let show = |(database, name): &Name| format!("{database}{}", name.escape_ascii());
-        [
-            transaction.turns.iter().map(show).collect(),
-            transaction.expiries.iter().map(|(name, _)| show(name)).collect(),
-        ]
+        [plan.together, plan.apart].map(|names| names.iter().map(show).collect())
     }
 
     #[test]
     fn a_transaction_takes_the_turn_of_a_key_that_it_uses_in_several_steps() {
-        for (lines, turns, expiries) in [
+        let many = "INCR k; EXPIRE k 9; DEL a; DEL b; DEL c; DEL d; DEL e; DEL f; DEL g; DEL h";
+        for (lines, together, apart) in [
             ("HSET s f v; EXPIRE s 9", "", ""),
-            ("HSET s f v; EXPIRE s 9 NX", "0s", "0s"),
-            ("SET s v PXAT 1; EXPIRE s 9", "0s", "0s"),
+            ("HSET s f v; EXPIRE s 9 NX", "0s", ""),
+            ("SET s v PXAT 1; EXPIRE s 9", "0s", ""),
             ("EXPIRE s 9; HSET s f v", "0s", ""),
             ("HGETALL s; EXPIRE s 9", "", ""),
             ("SET s v EX 9; GET other", "", ""),
             ("SETNX lock v; PEXPIRE lock 9", "", ""),
             ("EXPIRE k 9; INCR k", "0k", ""),
             ("INCR k; EXPIRE k 9 XX; EXPIRE k 9 GT", "0k", ""),
-            ("DEL s; HSET s f v; EXPIRE s 9", "0s", "0s"),
+            ("DEL s; HSET s f v; EXPIRE s 9", "0s", ""),
             ("GET k; PTTL k", "0k", ""),
             ("INCR k; INCR k; DEL a b c d e f g", "0k0a0b0c0d0e0f0g", ""),
             ("INCR k; INCR k; DEL a b c d e f g h", "", ""),
+            (many, "", "0k"),
             ("INCR a; INCR a; GET k; DEL k", "0k0a", ""),
             ("INCR k; SELECT 1; EXPIRE k 9; GET k", "", ""),
             ("GET code; DEL code", "0code", ""),
             ("GET code; EXPIRE code 0", "0code", ""),
             ("SET k 0 NX EX 9; INCR k", "0k", ""),
-            ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a2b", "2w"),
+            ("SELECT 2; ZCARD w; ZADD w 1 m; EXPIRE w 9 NX; SREM a m; GET b", "2w2a2b", ""),
         ] {
-            assert_eq!(planned(lines), [turns, expiries], "{lines}");
-        }
-    }
-
-    #[test]
-    fn a_limiter_adds_and_neither_replaces_nor_removes_a_value() {
-        for (lines, expected) in [
-            ("SET k 0 NX EX 9; INCR k; PTTL k", true),
-            ("SETNX k 0; DECRBY k 2; EXPIRE k 9 NX", true),
-            ("SELECT 1; HINCRBYFLOAT k f 0.5; MGET a b", true),
-            ("INCR k; SET k 0 EX never", true),
-            ("SETNX lock v; PEXPIRE lock 9", false),
-            ("INCR k; GET code; DEL code", false),
-            ("INCR k; GET code; EXPIRE code 0", false),
-            ("INCR k; GET code; SET code used", false),
-            ("GETDEL code; INCR k", false),
-            ("INCR k; DEL a b", false),
-            ("INCR k; SADD winners ada", false),
-            ("INCR k; EVAL return 0", false),
-        ] {
-            let commands = parsed(lines);
-            let commands: Vec<_> = commands.iter().map(Option::as_ref).collect();
-            assert_eq!(is_limiter(&commands), expected, "{lines}");
+            assert_eq!(planned(lines), [together, apart], "{lines}");
         }
     }
 }

@@ -112,5 +112,5 @@ pub const PORT_NAMESPACE: &str = "resp.16";
 /// Makes a creation fail if the user has a live session.
 pub const SOLE: &str = "replica.sole";
 
-/// Only an intent has this register. A commit that removes it fails while its key has an intent.
-pub const INTENT: &str = "replica.intent";
+/// No key has this register. A commit whose last edit removes it fails while its key is locked.
+pub const UNLESS_LOCKED: &str = "replica.intent";

@@ -1,19 +1,19 @@
 //! Runs the crate `keyspace` on a node, for the Redis port of `replica-node`. Not a stable API.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use ::keyspace::{
     Condition, DATABASES, ExpireIf, Expiry, Key, KeyspaceCounts, KeyspaceError, KeyspaceStartError,
     Kind, Message, NAME_BYTES_MAX, Result, ScanPage, ScoreIf, SetOutcome, Ttl,
 };
-use ::keyspace::{Host, NewSession, Settings, WeakKeyspace};
+use ::keyspace::{Host, Lock, NewSession, Settings, WeakKeyspace};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use protocol::{
-    Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
+    Ack, Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
 };
-use session::{Incarnation, SessionKey, Time};
+use session::{SessionKey, Time, Timestamp};
 use tokio::sync::broadcast::Receiver;
 
 use crate::cluster::driver::{Creation, IfWithdrawn};
@@ -125,7 +125,6 @@ impl Host for Replica {
             key_bytes_max: config.resp().key_bytes_max,
             evicts_keys: config.resp().evicts_keys(),
             frame_bytes_max: config.limits().frame_bytes_max,
-            ack_required: config.replication().ack_required,
             session_limits: config.session().limits,
             has_user_limit: config.session().user_limit().is_some(),
         }
@@ -164,16 +163,13 @@ impl Host for Replica {
         self.shared.driver.read_own_copies(key, copy_use, now, read)
     }
 
-    fn is_own_process(&self, process: Incarnation) -> bool {
-        self.shared.driver.is_own_process(process)
+    async fn lock(&self, key: SessionKey, stops_writes: bool) -> Result<Arc<dyn Lock>> {
+        let lock = self.shared.driver.lock(key, stops_writes).await;
+        Ok(Arc::new(lock.ok_or(KeyspaceError::NotReady)?))
     }
 
-    fn misses_probe(&self, process: Incarnation) -> bool {
-        self.shared.driver.misses_probe(process)
-    }
-
-    fn has_silent_member(&self) -> bool {
-        self.shared.driver.has_silent_member()
+    fn next_timestamp(&self, key: SessionKey) -> Timestamp {
+        self.shared.driver.next_timestamp(key)
     }
 
     async fn read_range(&self, range: &KeyRange) -> Result<RangePage> {
@@ -196,7 +192,7 @@ impl Host for Replica {
             idle_ms: new.life_ms,
             replaces: None,
         };
-        self.shared.driver.create_once(new.key, &creation, new.edits, new.level, timeout).await.1
+        self.shared.driver.create_once(new.key, &creation, new.edits, Ack::All, timeout).await.1
     }
 
     fn commit(&self, commit: Commit, timeout: Duration) -> impl Future<Output = CommitOutcome> {

@@ -175,7 +175,7 @@ async fn expired_keys_are_removed_and_announced_on_every_node() {
     set(&all[0], "b", b"").await.unwrap();
     all[0].rename(key("b"), b"c", Condition::Always).await.unwrap();
     all[0].delete(key("c")).await.unwrap();
-    all[0].publish(b"news", b"d").unwrap();
+    all[0].publish(b"news", b"d").await.unwrap();
     until("all records are gone", || cluster.nodes().all(|it| it.status().sessions == 0)).await;
     for subscriber in &mut subscribers {
         let mut heard = BTreeSet::new();
@@ -203,8 +203,8 @@ async fn values_beyond_the_limits_are_refused_and_change_nothing() {
     assert_eq!(keys.get(key("a")).await, Ok(Some(vec![1; 250_000])));
     assert!(is_too_large(set(&keys, &"n".repeat(1_025), b"").await.err()));
     let largest = vec![0; (1_280 + 64) << 10];
-    assert_eq!(keys.publish(b"", &largest), Ok(()));
-    assert!(is_too_large(keys.publish(b"c", &largest).err()));
+    assert_eq!(keys.publish(b"", &largest).await, Ok(()));
+    assert!(is_too_large(keys.publish(b"c", &largest).await.err()));
     let texts: Vec<String> = (0..8_001).map(|number| number.to_string()).collect();
     let many: Vec<&[u8]> = texts.iter().map(String::as_bytes).collect();
     let pairs: Vec<(&[u8], &[u8])> = many.iter().map(|field| (*field, *field)).collect();

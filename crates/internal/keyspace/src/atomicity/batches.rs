@@ -1,177 +1,57 @@
 //! Runs the commands of a script or of a transaction: under the turns of their keys, with a stopped
-//! clock, and with [provisional expiries](crate::scope::provisional).
+//! clock, and on [drafts](crate::scope::draft).
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use futures_util::future::join_all;
-use session::Time;
 use tokio::time::Instant;
 
 use crate::Keyspace;
 use crate::Scope;
-use crate::atomicity::turns::Turn;
-use crate::error::{KeyspaceError, Result};
+use crate::atomicity::turns::{Turn, TurnNeeds};
+use crate::error::Result;
 use crate::host::Host;
-use crate::layout::record::{self, IntentKind, NEVER};
-use crate::limits::{LEASE_MS, LEASE_RENEWED_AFTER, TURNS_MAX};
-use crate::meaning::entry::Entry;
-use crate::records::reading::Needs;
+use crate::limits::TURNS_MAX;
 use crate::scope::command::TurnPolicy;
-use crate::scope::provisional::{GivenExpiry, Provisional, key_of, name_of};
-use crate::types::{Expiry, Key};
+use crate::scope::draft::{Draft, Group};
+use crate::types::Key;
 
-/// The turns of some keys. Dropping them lets the next commands for these keys run.
-pub struct Turns<H: Host>(Vec<Turn<H>>);
-
-/// A script or a transaction that has begun.
+/// A script or a transaction that has begun. If it is dropped before [`finish`](Self::finish), nothing
+/// is stored of it, nor of the transaction around it.
 pub struct Batch<H: Host> {
-    /// The handle from which the batch was begun. For a script, it may be that of a transaction.
-    outer: Keyspace<H>,
     keys: Keyspace<H>,
-    turns: Turns<H>,
+    /// Dropping them lets the next commands for these keys run.
+    _turns: Vec<Turn<H>>,
+    /// True for a script in a transaction that has turns.
+    is_nested: bool,
+    is_finished: AtomicBool,
 }
 
 impl<H: Host> Keyspace<H> {
     /// Waits for the turns of the first [`TURNS_MAX`] keys, for at most `resp.wait_max`. All nodes
     /// take them in the order of their names, so no two wait for each other. Within a transaction
-    /// that has turns, it takes none, nor if it must [proceed](Self::proceeding_if) without one.
-    // Rules turn-needs-lease (Q1), intent-hides-steps (Q8).
-    pub async fn take_turns(&self, keys: &[Key<'_>]) -> Result<Turns<H>> {
-        if self.scope.turns == TurnPolicy::Held {
-            return Ok(Turns(Vec::new()));
-        }
+    /// that has turns, it takes none. Call it on a handle [for a command](Self::for_command).
+    ///
+    /// The clock then stops, so that no key expires between two commands. Otherwise `INCR` after
+    /// `EXISTS` could create a counter that never expires.
+    // Rule one-holder (Q1).
+    pub async fn begin_batch(&self, keys: &[Key<'_>]) -> Result<Batch<H>> {
+        let is_nested = self.scope.turns == TurnPolicy::Held;
         let mut distinct: Vec<Key<'_>> = Vec::new();
         for key in keys {
-            if distinct.len() < TURNS_MAX && !distinct.contains(key) {
+            if !is_nested && distinct.len() < TURNS_MAX && !distinct.contains(key) {
                 distinct.push(*key);
             }
         }
         distinct.sort_unstable();
         let until = Instant::now() + self.inner.settings.wait_max;
-        let mut taker = self.clone();
-        taker.scope.intent = Some(IntentKind::Batch);
-        taker.scope.has_several_keys = distinct.len() > 1;
-        let mut turns = Turns(Vec::new());
+        let needs = TurnNeeds { stops_writes: true, writes_through: false };
+        let mut turns = Vec::new();
         for key in distinct {
-            let turn = match self.scope.may_proceed {
-                true => taker.ask_for_turn(key, until).await?,
-                false => Some(taker.take_turn_until(key, until).await?),
-            };
-            let Some(turn) = turn else { return Ok(Turns(Vec::new())) };
-            turns.0.push(turn);
+            turns.push(self.take_turn(key, needs, until).await?);
         }
-        Ok(turns)
-    }
-
-    /// Begins a script. End it with [`Batch::finish`] or [`Batch::abort`]; otherwise its new keys
-    /// expire with its turns.
-    #[must_use]
-    pub fn begin_script(&self, turns: Turns<H>) -> Batch<H> {
-        self.forget_expected_expiries();
-        let provisional = Provisional::for_script(turns.end(self.host().cluster_time()));
-        self.begin(turns, TurnPolicy::Held, provisional)
-    }
-
-    /// Begins a transaction that will give these keys these expiries. Without `turns`, each of its
-    /// commands takes a turn as it would alone.
-    #[must_use]
-    pub fn begin_transaction(&self, turns: Turns<H>, expiries: &[(Key<'_>, Expiry)]) -> Batch<H> {
-        let now = self.now();
-        let mut provisional = Provisional::default();
-        for (key, expiry) in expiries {
-            // The key must last until the command that sets its expiry.
-            let time = expiry.resolve(now, now, self.host()).max(now.plus(LEASE_MS));
-            provisional.plan(*key, time);
-        }
-        let policy = if turns.0.is_empty() { self.scope.turns } else { TurnPolicy::Held };
-        self.begin(turns, policy, provisional)
-    }
-
-    /// The clock stops, so that no key expires between two commands. Otherwise `INCR` after `EXISTS`
-    /// could create a counter that never expires.
-    fn begin(&self, turns: Turns<H>, policy: TurnPolicy, provisional: Provisional) -> Batch<H> {
-        let scope = Scope {
-            now: Some(self.now()),
-            turns: policy,
-            provisional: Some(Arc::new(provisional.into())),
-            ..self.scope.clone()
-        };
-        Batch { outer: self.clone(), keys: self.with_scope(scope), turns }
-    }
-
-    /// Moves the provisional expiries of a script to `until`, if that is due.
-    async fn prolong_provisional(&self, until: Time) -> Result<()> {
-        if !self.advance_provisional(until) {
-            return Ok(());
-        }
-        let given = self.given_expiries();
-        let mut writes = Vec::new();
-        for (name, given) in &given {
-            if given.time < until {
-                writes.push(self.prolong_one(key_of(name), *given, until));
-            }
-        }
-        join_all(writes).await.into_iter().collect()
-    }
-
-    /// Removes the provisional expiries of a script. If `outer` is a transaction that plans an
-    /// expiry for a key, the key gets that expiry.
-    async fn remove_provisional(&self, outer: &Self) -> Result<()> {
-        let given = self.given_expiries();
-        let writes = given.iter().map(|(name, given)| self.remove_one(key_of(name), *given, outer));
-        join_all(writes).await.into_iter().collect()
-    }
-
-    /// Ends the new keys that have a provisional expiry. If that fails, they expire.
-    async fn discard_provisional(&self) {
-        let given = self.given_expiries();
-        let mut reads = Vec::new();
-        for (name, given) in &given {
-            if given.is_new_key {
-                reads.push(self.provisional_part(key_of(name), *given));
-            }
-        }
-        for entry in join_all(reads).await.into_iter().flatten() {
-            for record in &entry.live {
-                // Another client may have begun the key anew in an empty record.
-                if !record::is_empty(&record.data, record.role) {
-                    self.start_ending(record);
-                }
-            }
-        }
-    }
-
-    async fn prolong_one(&self, key: Key<'_>, given: GivenExpiry, until: Time) -> Result<()> {
-        let entry = self.provisional_part(key, given).await?;
-        self.write_expiry_time(&entry, until).await?;
-        let in_time = self.forget_provisional(key);
-        if entry.exists()
-            && let Some(mut provisional) = self.provisional()
-        {
-            provisional.given.insert(name_of(key), GivenExpiry { time: until, ..given });
-        }
-        in_time
-    }
-
-    async fn remove_one(&self, key: Key<'_>, given: GivenExpiry, outer: &Self) -> Result<()> {
-        let entry = self.provisional_part(key, given).await?;
-        if entry.exists() {
-            self.write_expiry_time(&entry, outer.expiry_to_store(key, &entry, NEVER)).await?;
-        }
-        self.check_replaced_in_time(given)
-    }
-
-    /// The records of a key that still have this provisional expiry. Fails if that time has passed,
-    /// which the stopped clock of the script does not show.
-    async fn provisional_part(&self, key: Key<'_>, given: GivenExpiry) -> Result<Entry> {
-        let mut entry = self.look_up(key, Needs::AnyRecord).await?.entry;
-        if given.time <= self.host().cluster_time() {
-            return Err(KeyspaceError::Unavailable);
-        }
-        // A write of another client may be on its way to an empty record.
-        entry.live.append(&mut entry.empty);
-        entry.live.retain(|record| record.expiry() == given.time);
-        Ok(entry)
+        let scope = Scope { now: Some(self.now()), turns: TurnPolicy::Held, ..self.scope.clone() };
+        let keys = self.with_scope(scope);
+        Ok(Batch { keys, _turns: turns, is_nested, is_finished: AtomicBool::new(false) })
     }
 }
 
@@ -182,51 +62,66 @@ impl<H: Host> Batch<H> {
         &self.keys
     }
 
-    /// Renews the turns if that is due. Call it before each command. False if another node may have
-    /// one of them by now.
-    pub async fn keep_turns(&mut self) -> bool {
-        let is_lost = join_all(self.turns.0.iter_mut().map(Turn::keep)).await.contains(&false);
-        if is_lost {
-            tracing::debug!("a running script or transaction has lost its lease");
+    /// Starts to store the writes so far.
+    pub fn store(&self) {
+        self.keys.store_if(|_| true);
+    }
+
+    /// Starts to store all writes; [`Keyspace::confirm`] has the outcome. A batch that `may_move` a
+    /// value from one key to another removes nothing before its other writes are confirmed. So it
+    /// also frees no lock before the data under that lock has arrived.
+    pub async fn finish(&self, may_move: bool) {
+        self.is_finished.store(true, Relaxed);
+        if self.is_nested {
+            return;
         }
-        !is_lost
+        let writes = |group: &Group, removes| !group.is_empty() && group.only_removes() == removes;
+        if may_move && [true, false].iter().all(|it| self.any_draft(|d| writes(d.unsent(), *it))) {
+            self.keys.store_if(|group| !group.only_removes());
+            if self.keys.await_writes(None).await.is_err() {
+                self.abort();
+            }
+        }
+        self.store();
+        let mut unlocked = Vec::new();
+        if let Some(command) = self.keys.command() {
+            let drafts =
+                command.drafts.iter().filter(|(_, it)| it.grant.is_none() && it.is_changed());
+            unlocked.extend(drafts.map(|(hash, _)| hash.clone()));
+        }
+        // No lock makes the next command wait for such a write. The reply reports its failure.
+        if !unlocked.is_empty() {
+            let _ = self.keys.await_writes(None).await;
+            unlocked.iter().for_each(|hash| self.keys.note_bypass(hash));
+        }
     }
 
-    /// Makes the new keys of a script last as long as its turns. Call it after
-    /// [`keep_turns`](Self::keep_turns). After an error, the script must stop.
-    pub async fn keep_new_keys(&self) -> Result<()> {
-        self.keys.prolong_provisional(self.turns.end(self.keys.host().cluster_time())).await
+    /// Ends a script that reports its own failure. Nothing more is stored of it.
+    pub fn discard(&self) {
+        self.abort();
+        if let Some(mut command) = self.keys.command().filter(|_| !self.is_nested) {
+            command.drafts.clear();
+        }
     }
 
-    /// Ends a script, and removes the provisional expiries that it has not replaced.
-    pub async fn finish(self) -> Result<()> {
-        self.keys.remove_provisional(&self.outer).await
+    fn any_draft(&self, test: impl Fn(&Draft) -> bool) -> bool {
+        self.keys.command().is_some_and(|command| command.drafts.values().any(test))
     }
 
-    /// Ends a script that was cut short. It removes the new keys that have no real expiry yet,
-    /// because the rest of the script might have given them one.
-    pub async fn abort(self) {
-        self.keys.discard_provisional().await;
+    fn abort(&self) {
+        if let Some(mut command) = self.keys.command() {
+            command.is_aborted = true;
+            command.messages.clear();
+            command.last_ends.clear();
+        }
     }
 }
 
-impl<H: Host> Turns<H> {
-    /// The earliest time at which another node could take one of the turns, if this node crashed
-    /// now.
-    fn end(&self, now: Time) -> Time {
-        let mut end = now.plus(LEASE_MS);
-        for lease_end in self.0.iter().filter_map(Turn::lease_end) {
-            end = end.min(lease_end);
-        }
-        // A script goes on after it has lost a turn, so its new keys still need some time.
-        end.max(now.plus(LEASE_RENEWED_AFTER.as_millis() as u64))
-    }
-}
-
-impl<H: Host> Drop for Turns<H> {
+impl<H: Host> Drop for Batch<H> {
     fn drop(&mut self) {
-        for turn in self.0.drain(..) {
-            turn.finish();
+        if !self.is_finished.load(Relaxed) {
+            self.abort();
+            self.store();
         }
     }
 }

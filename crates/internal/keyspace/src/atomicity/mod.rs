@@ -3,12 +3,10 @@
 //!
 //! It may use `records` and every layer below that. It knows no particular command.
 //!
-//! - `leases`: passes the turns of a key from node to node.
-//! - `turns`: orders the commands on one node.
+//! - `turns`: orders the commands on one node, under the lock of their key.
 //! - `claims`: takes a turn for a single command.
 //! - `batches`: runs a script or a transaction under the turns of its keys.
 
 pub(crate) mod batches;
 pub(crate) mod claims;
-pub(crate) mod leases;
 pub(crate) mod turns;

@@ -1,23 +1,18 @@
 //! Commands that add to the number in a string or in a field of a hash.
 //!
 //! An addition takes the turn of its key, so each client gets another sum. It is stored in counters,
-//! so it also counts if it has to run without the turn.
-
-use tokio::time::{Instant, timeout_at};
+//! so the additions of both sides of a partition count.
 
 use crate::Keyspace;
 use crate::Scope;
-use crate::atomicity::claims::IfSilent;
+use crate::atomicity::claims::Purpose;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
-use crate::host::sessions::KeyHash;
 use crate::layout::counters;
 use crate::layout::number::Number;
 use crate::layout::record::{VALUE, field_register, read_field, write_field};
-use crate::limits::ADDITION_LOCKS;
 use crate::meaning::entry::Entry;
-use crate::records::reading::Needs;
 use crate::scope::command::TurnPolicy;
 use crate::types::{Condition, Expiry, Key, Kind};
 
@@ -82,21 +77,13 @@ impl<H: Host> Keyspace<H> {
         field: Option<&[u8]>,
         amount: Amount,
     ) -> Result<Number> {
-        let until = Instant::now() + self.inner.settings.wait_max;
-        let mut claim = self.claim(key, IfSilent::TakeOver).with_intent();
-        while claim.waits_if(true).await? {}
-
-        let lock = usize::from(KeyHash::of(key).slot().number()) % ADDITION_LOCKS;
-        let locked = timeout_at(until, self.inner.additions[lock].lock()).await;
-        let _guard = locked.map_err(|_| self.miss_turn())?;
+        // A counter that a client has just found must not expire during the wait for the turn. The
+        // addition would create it anew, without an expiry.
+        let keys = self.with_scope(Scope { now: Some(self.now()), ..self.scope.clone() });
+        let mut claim = keys.claim(key).stopping_writes();
+        claim.waits_if(true).await?;
         loop {
-            let found = timeout_at(until, self.look_up(key, Needs::AnyRecord)).await;
-            let Ok(lookup) = found else { return Err(KeyspaceError::NotReady) };
-            let entry = self.prepare_write(key, lookup?.entry).await?;
-            // The client may have given up and repeated the command, which would count twice.
-            if Instant::now() > until {
-                return Err(self.miss_turn());
-            }
+            let entry = claim.entry(Purpose::Write).await?;
             let value = value_of(&entry, field)?;
             let sum = amount.added_to(value.as_deref())?;
             if entry.is_write_blocked {
@@ -141,7 +128,9 @@ impl<H: Host> Keyspace<H> {
     /// about 2^63 in total. Like any write, this replaces concurrent additions.
     async fn write_sum(&self, key: Key<'_>, field: Option<&[u8]>, sum: Number) -> Result<()> {
         let sum = sum.to_string().into_bytes();
-        let keys = self.with_scope(Scope { turns: TurnPolicy::Held, ..self.scope.clone() });
+        // This command has its turn already.
+        let turns = if self.command().is_some() { TurnPolicy::Held } else { TurnPolicy::None };
+        let keys = self.with_scope(Scope { turns, ..self.scope.clone() });
         let written = match field {
             Some(field) => keys.hash_set(key, &[(field, &sum)]).await.map(drop),
             None => keys.set(key, &sum, Expiry::Keep, Condition::Always).await.map(drop),
@@ -158,55 +147,4 @@ fn value_of(entry: &Entry, field: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
     let registers = entry.registers()?;
     let register = registers.get_key_value(&field_register(field));
     Ok(register.and_then(|(name, it)| read_field(name, it)).map(|(_, value)| value.to_vec()))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::FutureExt as _;
-
-    use super::*;
-    use crate::test_host::TestHost;
-
-    /// Two keyspaces on one host share their records and nothing else, as two nodes do.
-    #[tokio::test]
-    async fn without_its_turn_an_addition_runs_only_while_a_member_is_silent() {
-        for (is_silent, reply) in [(false, Err(KeyspaceError::NotReady)), (true, Ok(101))] {
-            let mut host = TestHost::new();
-            host.has_silent_member = is_silent;
-            let [here, there] = [host.keyspace(), host.keyspace()];
-            let key = Key { database: 0, name: b"attempts" };
-            let _turns = there.take_turns(&[key]).await.unwrap();
-            there.add_integer(key, None, 100).await.unwrap();
-            assert_eq!(here.for_clients().add_integer(key, None, 1).await, reply);
-            assert_eq!(there.add_integer(key, None, 0).await, reply.or(Ok(100)));
-        }
-    }
-
-    #[tokio::test]
-    async fn an_addition_whose_turn_comes_after_wait_max_is_not_made() {
-        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
-        let key = Key { database: 0, name: b"attempts" };
-        let earlier: Vec<_> =
-            keys.inner.additions.iter().map(|it| it.try_lock().unwrap()).collect();
-        let mut late = pin!(keys.add_integer(key, None, 1));
-        assert_eq!(late.as_mut().now_or_never(), None);
-        drop(earlier);
-        tokio::time::sleep(2 * TestHost::WAIT_MAX).await;
-        assert_eq!(late.await, Err(KeyspaceError::NotReady));
-        assert!(keys.has_missed_turn());
-        assert_eq!(keys.get(key).await, Ok(None));
-    }
-
-    #[tokio::test]
-    async fn an_addition_that_stays_behind_others_reports_a_busy_key() {
-        let keys = TestHost::new().keyspace().for_command(Instant::now(), true);
-        let key = Key { database: 0, name: b"attempts" };
-        let earlier: Vec<_> =
-            keys.inner.additions.iter().map(|it| it.try_lock().unwrap()).collect();
-        assert_eq!(keys.add_integer(key, None, 1).await, Err(KeyspaceError::NotReady));
-        assert!(keys.has_missed_turn());
-        drop(earlier);
-    }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use session::{AttributeName, Edit};
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::Purpose;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
 use crate::layout::counters::Counters;
-use crate::layout::record::{NEVER, Record, field_register, read_field, write_field};
+use crate::layout::record::{Record, field_register, read_field, write_field};
 use crate::limits::{EDIT_BYTES_MAX, FIELDS_AT_ONCE, FIELDS_MAX};
 use crate::meaning::entry::{Entry, Registers};
 use crate::records::reading::Needs;
@@ -68,12 +68,21 @@ impl<H: Host> Keyspace<H> {
         let last: BTreeMap<&[u8], &[u8]> = pairs.iter().copied().collect();
         let edits: Vec<Edit> =
             last.iter().map(|(field, value)| write_field(field, value)).collect();
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         loop {
             let entry = claim.entry(Purpose::Write).await?;
             let registers = entry.registers()?;
             let new = edits.iter().filter(|edit| !registers.contains_key(edit.name())).count();
             self.check_growth(&entry, &registers, &edits)?;
+            // A deletion that is under way may end only one of two records. So the reply must not
+            // rely on one record while the write goes to the other.
+            let has = |record: &Record, edit: &Edit| record.stamp_of(edit.name()).is_some();
+            let relies_on_older = entry.live.split_first().is_some_and(|(newest, older)| {
+                edits.iter().any(|edit| older.iter().any(|it| has(it, edit)) && !has(newest, edit))
+            });
+            if claim.waits_if(relies_on_older).await? {
+                continue;
+            }
             if entry.is_write_blocked
                 || claim.is_written(self.write_fields(key, entry, &edits).await).await?
             {
@@ -156,14 +165,12 @@ impl<H: Host> Keyspace<H> {
         if edits.is_empty() {
             return Ok(());
         }
-        self.edit(older, edits).await?;
-        // A deferred edit could get a later timestamp than the next write to the newest record.
-        self.confirm_edits().await
+        self.edit(older, edits).await.map(drop)
     }
 
     /// Removes fields, and returns how many existed.
     pub async fn hash_remove(&self, key: Key<'_>, fields: &[&[u8]]) -> Result<usize> {
-        let mut claim = self.claim(key, IfSilent::TakeOver).with_intent().deleting();
+        let mut claim = self.claim(key).stopping_writes().deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let mut left = entry.registers()?;
@@ -175,11 +182,10 @@ impl<H: Host> Keyspace<H> {
             }
             let has_field = left.iter().any(|(name, content)| read_field(name, content).is_some());
             if has_field && !removed.is_empty() {
-                self.share_expiry(key, &entry).await?;
+                self.share_expiry(&entry).await?;
             }
             self.remove_fields(&entry, &removed).await?;
             if entry.exists() && !has_field {
-                self.expect_expiry(key, NEVER);
                 self.announce("del", key);
             }
             return claim.reply(removed.len());

@@ -1,15 +1,15 @@
 //! Commands for keys of any kind: scanning, expiry, deletion and renaming.
 
-use futures_util::future::{join, join_all, try_join_all};
+use futures_util::future::{join, try_join_all};
 use session::{Slot, VersionVector};
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::Purpose;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
-use crate::host::sessions::{DELETED, DISCARDED, RENAMED, RecordId};
-use crate::layout::record::{self, NEVER, Record, Role};
+use crate::host::sessions::{DELETED, DISCARDED, KeyHash, RENAMED, RecordId};
+use crate::layout::record::{self, NEVER, Role};
 use crate::limits::{COMMIT_TIMEOUT, ENDS_AT_ONCE, FINAL_MS, SCAN_SLOTS_MAX};
 use crate::meaning::copy::copy;
 use crate::meaning::entry::Entry;
@@ -37,7 +37,7 @@ impl<H: Host> Keyspace<H> {
         let entry = self.read(key, Needs::AnyRecord).await?;
         Ok(match entry.leading() {
             None => Ttl::Absent,
-            Some(_) if self.expiry_of(key, &entry) == NEVER => Ttl::Never,
+            Some(_) if entry.expiry() == NEVER => Ttl::Never,
             Some(record) => {
                 // The sweep prolongs a record that would end earlier.
                 let end = record.expiry();
@@ -67,7 +67,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Deletes a key; false if it does not exist.
     pub async fn delete(&self, key: Key<'_>) -> Result<bool> {
-        let mut claim = self.claim(key, IfSilent::TakeOver).deleting();
+        let mut claim = self.claim(key).writing_through().deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             if claim.waits_if(entry.exists()).await? {
@@ -81,18 +81,18 @@ impl<H: Host> Keyspace<H> {
     /// Changes the expiry of a key. False if the key does not exist, if a condition does not hold,
     /// or if there is no expiry to remove.
     pub async fn expire(&self, key: Key<'_>, expiry: Expiry, only: ExpireIf) -> Result<bool> {
-        let mut claim = self.claim(key, IfSilent::TakeOver);
+        let mut claim = self.claim(key);
         let now = self.now();
         if expiry.resolve(NEVER, now, self.host()) <= now {
-            claim = claim.deleting();
+            claim = claim.writing_through().deleting();
         }
         let has_condition = only != ExpireIf::default();
         if has_condition {
-            claim = claim.with_intent();
+            claim = claim.stopping_writes();
         }
         loop {
             let entry = claim.entry(Purpose::Change).await?;
-            let before = self.expiry_of(key, &entry);
+            let before = entry.expiry();
             let after = expiry.resolve(before, entry.now, self.host());
             let is_refused = (only.nx && before != NEVER)
                 || ((only.xx || after == NEVER) && before == NEVER)
@@ -102,15 +102,6 @@ impl<H: Host> Keyspace<H> {
                 return claim.reply(false);
             }
             let excludes_rivals = has_condition || after == NEVER || after <= entry.now;
-            let is_provisional = before == NEVER;
-            if is_provisional
-                && !excludes_rivals
-                && entry.live.iter().all(|it| it.expiry() == after && !it.has_provisional_expiry())
-            {
-                // An earlier write of this transaction has stored the expiry.
-                self.forget_provisional(key)?;
-                return Ok(true);
-            }
             if claim.waits_if(excludes_rivals).await? {
                 continue;
             }
@@ -125,7 +116,7 @@ impl<H: Host> Keyspace<H> {
     // Rule login-rotates-id (D2).
     pub async fn rename(&self, key: Key<'_>, target: &[u8], condition: Condition) -> Result<bool> {
         let target = Key { name: target, ..key };
-        let mut claim = self.claim(key, IfSilent::TakeOver);
+        let mut claim = self.claim(key).writing_through();
         loop {
             let source = claim.entry(Purpose::Change).await?;
             let Some(kind) = source.kind() else { return Err(KeyspaceError::NoSuchKey) };
@@ -140,11 +131,7 @@ impl<H: Host> Keyspace<H> {
                 return Ok(false);
             }
             let role = Role::Data(kind);
-            let mut expiry = self.expiry_to_keep(key, &source);
-            // A key without an expiry must not get a provisional one by its new name.
-            if expiry != NEVER {
-                expiry = self.expiry_to_store(target, &replaced, self.expiry_of(key, &source));
-            }
+            let expiry = source.expiry();
             let parts = copy(&source, kind)?.into_iter();
             let mut parts = parts.map(|content| NewRecord { key: target, role, expiry, content });
             let Some(new) = parts.next() else { return Err(KeyspaceError::NoSuchKey) };
@@ -162,16 +149,17 @@ impl<H: Host> Keyspace<H> {
                 match Box::pin(self.create_within(&part, COMMIT_TIMEOUT)).await {
                     Ok(Creation::Done(further, version)) => created.push((further, version)),
                     Ok(Creation::AlreadyExists) => {}
-                    Err(error) => return Box::pin(self.end_copy(created)).await.and(Err(error)),
+                    Err(error) => {
+                        return Box::pin(self.end_copy(target, created)).await.and(Err(error));
+                    }
                 }
             }
             let newest = &source.live[0];
             // The marker shares the round trip of the end, and leaves behind it. If a rival has
             // renamed or deleted the key, the name needs a marker too.
-            let ending = self.end(newest.id, newest.data.version.clone(), RENAMED);
+            let ending = self.end_record(newest, RENAMED);
             let (ended, marker) = join(ending, self.block_writes(key, &source)).await;
             if ended? == Attempt::Written {
-                self.expect_expiry(key, NEVER);
                 marker?;
                 self.end_all(&source.live[1..], DISCARDED).await?;
                 self.end_all(&replaced.live, DISCARDED).await?;
@@ -179,14 +167,14 @@ impl<H: Host> Keyspace<H> {
                 return Ok(true);
             }
             // The copy must not outlive a logout.
-            self.end_copy(created).await?;
+            self.end_copy(target, created).await?;
             claim.is_written(Ok(Attempt::Conflict)).await?;
         }
     }
 
-    async fn end_copy(&self, records: Vec<(RecordId, VersionVector)>) -> Result<()> {
+    async fn end_copy(&self, key: Key<'_>, records: Vec<(RecordId, VersionVector)>) -> Result<()> {
         for (id, version) in records {
-            self.end(id, version, DISCARDED).await?;
+            self.end(&KeyHash::of(key), id, &version, DISCARDED).await?;
         }
         Ok(())
     }
@@ -198,33 +186,22 @@ impl<H: Host> Keyspace<H> {
         entry: &Entry,
         expiry: Expiry,
     ) -> Result<Attempt> {
-        let expiry = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
+        let expiry = expiry.resolve(entry.expiry(), entry.now, self.host());
         if expiry <= entry.now {
             self.remove(key, entry).await?;
             return Ok(Attempt::Written);
         }
-        let stored = self.expiry_to_store(key, entry, expiry);
-        let attempt = self.write_expiry_time(entry, stored).await?;
-        // An empty record keeps its provisional expiry until the end of the script.
-        let is_replaced =
-            expiry != NEVER && !entry.empty.iter().any(Record::has_provisional_expiry);
-        if attempt == Attempt::Written && is_replaced {
-            self.forget_provisional(key)?;
-        }
-        Ok(attempt)
+        self.write_expiry_time(entry, expiry).await
     }
 
     /// Ends the records of a key, and announces its deletion.
     pub(crate) async fn remove(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
-        self.expect_expiry(key, NEVER);
         // The marker leaves first, and shares the round trip of the ends. It also hides the record
         // of a write that slips in between.
-        // Records that were created at once end together, so that no read finds only one of them.
         let (newest, older) = entry.live.split_at(entry.live.len().min(ENDS_AT_ONCE));
-        let ends =
-            join_all(newest.iter().map(|it| self.end(it.id, it.data.version.clone(), DELETED)));
+        let ends = self.end_together(newest, DELETED);
         let (marker, ended) = join(self.block_writes(key, entry), ends).await;
-        ended.into_iter().collect::<Result<Vec<_>>>()?;
+        ended?;
         self.end_all(older, DELETED).await?;
         if marker? == Marker::NoRoom {
             self.block_writes(key, entry).await?;
@@ -237,7 +214,7 @@ impl<H: Host> Keyspace<H> {
         // successor once it sees that the predecessor was deleted.
         for record in &entry.live {
             if let Some(predecessor) = record::predecessor(&record.data) {
-                self.end(predecessor, record.data.version.clone(), DELETED).await?;
+                self.end(&KeyHash::of(key), predecessor, &record.data.version, DELETED).await?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Locks. A lock is a string with the token of its holder, so it is as exclusive as `SET NX`.
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::Purpose;
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::sessions::RecordId;
@@ -24,7 +24,7 @@ impl<H: Host> Keyspace<H> {
         id: RecordId,
         expiry: Expiry,
     ) -> Result<bool> {
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             if !entry.live.iter().any(|record| record.id == id) {
@@ -40,7 +40,7 @@ impl<H: Host> Keyspace<H> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_host::TestHost;
+    use crate::test_host::{TestHost, command};
     use crate::types::{Condition, Kind};
 
     #[tokio::test]
@@ -49,13 +49,16 @@ mod tests {
         let keys = host.keyspace();
         let key = Key { database: 0, name: b"lock" };
         keys.set(key, b"ada", Expiry::InMs(10), Condition::IfAbsent).await.unwrap();
-        let batch = keys.begin_script(keys.take_turns(&[key]).await.unwrap());
+        let batch = command(&keys).begin_batch(&[key]).await.unwrap();
         let script = batch.keys();
         let (_, id) = script.get_with_record_id(key).await.unwrap().unwrap();
         host.advance_clock(std::time::Duration::from_millis(10));
         assert_eq!(script.kind(key).await, Ok(Some(Kind::String)));
         assert_eq!(keys.set(key, b"bob", Expiry::InMs(10), Condition::IfAbsent).await, Ok(true));
-        assert_eq!(script.expire_if_same_record(key, id, Expiry::InMs(0)).await, Ok(false));
+        assert_eq!(keys.expire_if_same_record(key, id, Expiry::InMs(0)).await, Ok(false));
+        assert_eq!(script.delete(key).await, Ok(true));
+        batch.finish(true).await;
+        script.confirm(None).await.unwrap();
         assert_eq!(keys.get(key).await, Ok(Some(b"bob".to_vec())));
     }
 }

@@ -8,7 +8,7 @@ use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
 use crate::layout::elements::parts;
-use crate::layout::record::{self, MEMBERS, NEVER, Record, Role};
+use crate::layout::record::{self, MEMBERS, Record, Role};
 use crate::limits::{PART_BYTES, SET_BYTES_MAX};
 use crate::meaning::entry::Entry;
 use crate::records::writing::NewRecord;
@@ -48,7 +48,7 @@ impl<H: Host> Keyspace<H> {
             return Ok(Attempt::Conflict);
         }
         for content in parts {
-            let expiry = self.expiry_to_keep(key, entry);
+            let expiry = entry.expiry();
             let new = NewRecord { key, role: Role::Data(kind), expiry, content };
             Box::pin(self.create(new)).await?;
         }
@@ -72,7 +72,6 @@ impl<H: Host> Keyspace<H> {
             }
         }
         if entry.exists() && entry.unread_bytes == 0 && entry.elements().all(is_removed) {
-            self.expect_expiry(key, NEVER);
             self.announce("del", key);
         }
         Ok(())

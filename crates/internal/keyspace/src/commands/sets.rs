@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::Purpose;
 use crate::error::Result;
 use crate::host::Host;
 use crate::layout::record;
@@ -22,7 +22,7 @@ impl<H: Host> Keyspace<H> {
     /// True if the set has this member.
     pub async fn is_member(&self, key: Key<'_>, member: &[u8]) -> Result<bool> {
         let named = BTreeSet::from([member]);
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         let part = || self.part_with_members(key, &named);
         let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         Ok(count_held(&entry, &named)? > 0)
@@ -31,7 +31,7 @@ impl<H: Host> Keyspace<H> {
     /// Adds members, and returns how many are new.
     pub async fn add_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let added: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim_members(key);
+        let mut claim = self.claim(key);
         let part = || self.part_with_members(key, &added);
         loop {
             let entry = claim.part_or_entry(Purpose::Write, part).await?;
@@ -61,7 +61,7 @@ impl<H: Host> Keyspace<H> {
     /// Removes members, and returns how many existed.
     pub async fn remove_members(&self, key: Key<'_>, members: &[&[u8]]) -> Result<usize> {
         let removed: BTreeSet<&[u8]> = members.iter().copied().collect();
-        let mut claim = self.claim_members(key).deleting();
+        let mut claim = self.claim(key).deleting();
         let part = || self.part_with_members(key, &removed);
         loop {
             let entry = claim.part_or_entry(Purpose::Change, part).await?;

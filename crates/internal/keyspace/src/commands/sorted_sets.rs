@@ -11,12 +11,13 @@ use protocol::limits::EDITS_MAX;
 use session::Edit;
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::Purpose;
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::outcomes::Attempt;
 use crate::layout::elements::{Scores, join, split};
-use crate::layout::record::{self, MEMBERS};
+use crate::layout::record::{self, MEMBERS, Record};
+use crate::limits::WRITE_SPREADS_MS;
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
 use crate::types::{Condition, Key, Kind};
@@ -67,7 +68,7 @@ impl<H: Host> Keyspace<H> {
         range: impl RangeBounds<f64>,
     ) -> Result<Vec<(Vec<u8>, f64)>> {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         let part = || self.part_with_scores(key, range);
         let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         let scores = scores_in_range(&entry, range)?.into_iter();
@@ -78,7 +79,7 @@ impl<H: Host> Keyspace<H> {
 
     /// The score of a member.
     pub async fn score(&self, key: Key<'_>, member: &[u8]) -> Result<Option<f64>> {
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         let part = || self.part_with_members(key, &BTreeSet::from([member]));
         let entry = claim.part_or_entry(Purpose::Read(Needs::AllRecords), part).await?;
         Ok(scores_of(&entry, |it| it == member)?.into_values().next())
@@ -92,12 +93,9 @@ impl<H: Host> Keyspace<H> {
         only: ScoreIf,
     ) -> Result<ScoreCounts> {
         let named: BTreeSet<&[u8]> = scores.iter().map(|(member, _)| *member).collect();
-        let mut claim = match only.member == Condition::IfAbsent || only.order.is_some() {
-            true => self.claim(key, IfSilent::Wait),
-            false => self.claim_members(key),
-        };
+        let mut claim = self.claim(key);
         if only != ScoreIf::ALWAYS {
-            claim = claim.with_intent();
+            claim = claim.stopping_writes();
         }
         let purpose =
             if only.member == Condition::IfPresent { Purpose::Change } else { Purpose::Write };
@@ -107,12 +105,18 @@ impl<H: Host> Keyspace<H> {
             let held = scores_of(&entry, |member| named.contains(member))?;
             let mut counts = ScoreCounts::default();
             let mut written = BTreeMap::new();
+            // The other owners may still lack an equal score, so a plain write sets it again.
+            let is_recent =
+                |it: &Record| entry.now.since(it.data.version.newest().time()) < WRITE_SPREADS_MS;
+            let repeats = only == ScoreIf::ALWAYS && entry.live.iter().any(is_recent);
             for &(member, score) in scores {
                 let before = written.get(member).or_else(|| held.get(member)).copied();
                 if only.holds(before, score) {
                     written.insert(member, score);
                     counts.added += usize::from(before.is_none());
                     counts.changed += usize::from(before.is_some());
+                } else if repeats {
+                    written.insert(member, score);
                 }
             }
             // At each request, stores give its session a new score in one sorted set. They must not
@@ -154,7 +158,7 @@ impl<H: Host> Keyspace<H> {
         part: impl Fn() -> Option<Entry>,
         select: impl Fn(&Entry) -> Result<BTreeMap<&[u8], f64>>,
     ) -> Result<usize> {
-        let mut claim = self.claim_members(key).deleting();
+        let mut claim = self.claim(key).deleting();
         loop {
             let entry = claim.part_or_entry(Purpose::Change, &part).await?;
             let removed = select(&entry)?;
@@ -193,7 +197,7 @@ impl<H: Host> Keyspace<H> {
                 let removals = part.iter().map(|it| Edit::RemoveElement(MEMBERS, it.0.into()));
                 let inserted = part.iter().filter_map(|it| it.1.as_deref());
                 let insertions = inserted.map(|element| Edit::Insert(MEMBERS, element.into()));
-                let edits = entry.guard(removals.chain(insertions).collect())?;
+                let edits = entry.guard(removals.chain(insertions).collect());
                 if self.edit(record, edits).await? == Attempt::Conflict {
                     return Ok(Attempt::Conflict);
                 }

@@ -1,18 +1,16 @@
 //! Commands for strings.
 
-use protocol::{Commit, is_past_provisional_expiry};
+use protocol::Commit;
 use session::{Edit, Time};
 
 use crate::Keyspace;
-use crate::atomicity::claims::{IfSilent, Purpose};
+use crate::atomicity::claims::{Claim, Purpose};
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::outcomes::{Attempt, Creation};
 use crate::host::sessions::{DISCARDED, KeyHash, RecordData, RecordId};
 use crate::layout::counters::{self, Counters};
-use crate::layout::record::{
-    self, IntentKind, NEVER, PREDECESSOR, Record, Role, UNLESS_INTENT, VALUE,
-};
+use crate::layout::record::{self, NEVER, PREDECESSOR, Record, Role, UNLESS_LOCKED, VALUE};
 use crate::meaning::entry::Entry;
 use crate::records::access::LocalRecords;
 use crate::records::reading::Needs;
@@ -34,9 +32,6 @@ enum LocalString<'a> {
 
 impl<'a> LocalString<'a> {
     fn of(key: Key<'_>, local: &'a LocalRecords<'_>) -> Self {
-        if local.intents().any(|(kind, _)| kind == IntentKind::Batch) {
-            return Self::Unknown;
-        }
         let mut records = local.iter().filter(|(_, data)| !local.continues_deleted(data));
         match (records.next(), records.next()) {
             (Some((id, data)), None)
@@ -58,8 +53,6 @@ impl<H: Host> Keyspace<H> {
         let now = self.now();
         self.read_current_key(&KeyHash::of(key), now, |local| match LocalString::of(key, local) {
             LocalString::Absent => Some(reply(None)),
-            // Rule confirm-provisional (Q7).
-            LocalString::OnlyRecord(_, data) if is_past_provisional_expiry(data, now) => None,
             LocalString::OnlyRecord(_, data) if record::end_of(data, STRING) <= now => {
                 (!local.may_lack()).then(|| reply(None))
             }
@@ -84,7 +77,7 @@ impl<H: Host> Keyspace<H> {
     ) -> Result<bool> {
         let expiry = self.scope.expiry.unwrap_or(expiry);
         if condition == Condition::Always
-            && self.scope.provisional.is_none()
+            && self.scope.turns != TurnPolicy::Held
             && self.check_bytes(value.len()).is_ok()
             && let Some(commit) = self.overwriting(key, value, expiry)
         {
@@ -104,13 +97,12 @@ impl<H: Host> Keyspace<H> {
             let LocalString::OnlyRecord(id, data) = LocalString::of(key, local) else {
                 return None;
             };
-            Some(Record { id, data: data.clone(), role: STRING, snapshot: None })
+            Some(Record { id, data: data.clone(), role: STRING })
         })?;
         let time = expiry.resolve(record.expiry(), now, self.host());
         let lives_on = now < record.end() && now < time && record.is_fresh(now);
-        let is_usual = lives_on && !record.has_provisional_expiry();
-        let mut edits = is_usual.then(|| string_edits(&record, value, expiry, time, now))?;
-        edits.extend((self.scope.turns == TurnPolicy::EachCommand).then_some(UNLESS_INTENT));
+        let mut edits = lives_on.then(|| string_edits(&record, value, expiry, time, now))?;
+        edits.extend((self.scope.turns == TurnPolicy::EachCommand).then_some(UNLESS_LOCKED));
         Some(editing(&record, edits))
     }
 
@@ -121,11 +113,7 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<bool> {
-        // Note the expected expiry first, because the read may fail too.
-        if condition != Condition::IfPresent && expiry != Expiry::Keep {
-            self.expect_expiry(key, expiry.resolve(NEVER, self.now(), self.host()));
-        }
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim_to_set(key, condition);
         loop {
             let entry = match condition {
                 Condition::Always | Condition::IfAbsent => claim.entry(Purpose::Write).await?,
@@ -144,6 +132,12 @@ impl<H: Host> Keyspace<H> {
         }
     }
 
+    /// Even under a lock, the first owner decides a `SET NX`, because its rivals may take none.
+    fn claim_to_set<'a>(&'a self, key: Key<'a>, condition: Condition) -> Claim<'a, H> {
+        let claim = self.claim(key);
+        if condition == Condition::IfAbsent { claim.writing_through() } else { claim }
+    }
+
     /// Like [`set`](Self::set), but returns the string before, and fails for another kind.
     pub async fn get_and_set(
         &self,
@@ -152,7 +146,7 @@ impl<H: Host> Keyspace<H> {
         expiry: Expiry,
         condition: Condition,
     ) -> Result<SetOutcome> {
-        let mut claim = self.claim(key, IfSilent::Wait).with_intent();
+        let mut claim = self.claim_to_set(key, condition).stopping_writes();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let previous = entry.string()?.map(<[u8]>::to_vec);
@@ -178,7 +172,7 @@ impl<H: Host> Keyspace<H> {
         if expiry.resolve(NEVER, now, self.host()) <= now {
             return Box::pin(self.get_and_delete(key)).await;
         }
-        let mut claim = self.claim(key, IfSilent::Proceed);
+        let mut claim = self.claim(key);
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let Some(value) = entry.string()? else { return Ok(None) };
@@ -193,7 +187,7 @@ impl<H: Host> Keyspace<H> {
     /// Returns a string, and deletes it. If its turn does not come, it deletes the string and fails
     /// with `KeyspaceError::Unavailable`: a one-time code must not reach two clients.
     pub async fn get_and_delete(&self, key: Key<'_>) -> Result<Option<Vec<u8>>> {
-        let mut claim = self.claim(key, IfSilent::Wait).with_intent().deleting();
+        let mut claim = self.claim(key).stopping_writes().writing_through().deleting();
         loop {
             let entry = claim.entry(Purpose::Change).await?;
             let value = entry.string()?.map(<[u8]>::to_vec);
@@ -207,7 +201,7 @@ impl<H: Host> Keyspace<H> {
 
     /// Appends to a string and returns its new length.
     pub async fn append(&self, key: Key<'_>, value: &[u8]) -> Result<usize> {
-        let mut claim = self.claim(key, IfSilent::Wait).with_intent();
+        let mut claim = self.claim(key).stopping_writes();
         loop {
             let entry = claim.entry(Purpose::Write).await?;
             let whole = [entry.string()?.unwrap_or_default(), value].concat();
@@ -240,8 +234,7 @@ impl<H: Host> Keyspace<H> {
         condition: Condition,
     ) -> Result<Attempt> {
         self.check_bytes(value.len())?;
-        let stores_no_expiry = expiry == Expiry::Keep && self.expires_with_other_script(key, entry);
-        let time = expiry.resolve(self.expiry_of(key, entry), entry.now, self.host());
+        let time = expiry.resolve(entry.expiry(), entry.now, self.host());
         if entry.is_write_blocked {
             return Ok(Attempt::Written);
         }
@@ -249,7 +242,6 @@ impl<H: Host> Keyspace<H> {
             Box::pin(self.remove(key, entry)).await?;
             return Ok(Attempt::Written);
         }
-        let time = if stores_no_expiry { NEVER } else { self.expiry_to_store(key, entry, time) };
         // All writers keep the newest record, so that two writers never end each other's record.
         // `SET XX` edits even an old record, because only an edit fails if the key was just deleted
         // (rule D4).
@@ -257,12 +249,9 @@ impl<H: Host> Keyspace<H> {
         let kept = newest.filter(|it| it.is_fresh(entry.now) || condition == Condition::IfPresent);
         match kept {
             Some(record) => {
-                let mut edits = match stores_no_expiry {
-                    true => vec![Edit::SetRegister(VALUE, value.into())],
-                    false => string_edits(record, value, expiry, time, entry.now),
-                };
+                let mut edits = string_edits(record, value, expiry, time, entry.now);
                 edits.extend(Counters::of([record]).clear(&VALUE));
-                if self.edit(record, entry.guard(edits)?).await? == Attempt::Conflict {
+                if self.edit(record, entry.guard(edits)).await? == Attempt::Conflict {
                     return Ok(Attempt::Conflict);
                 }
             }
@@ -271,7 +260,7 @@ impl<H: Host> Keyspace<H> {
                 let predecessor = newest.map(|it| it.id.0.as_slice().into());
                 content.extend(predecessor.map(|key| Edit::SetRegister(PREDECESSOR, key)));
                 let new =
-                    NewRecord { key, role: STRING, expiry: time, content: entry.guard(content)? };
+                    NewRecord { key, role: STRING, expiry: time, content: entry.guard(content) };
                 if condition == Condition::IfAbsent {
                     return match Box::pin(self.create_sole(new, entry)).await? {
                         Creation::Done(..) => Ok(Attempt::Written),
@@ -282,11 +271,10 @@ impl<H: Host> Keyspace<H> {
             }
         }
         let replaced = &entry.live[usize::from(kept.is_some())..];
-        if !replaced.is_empty() {
-            // The old value must stay if an owner refuses the new one.
-            self.confirm_edits().await?;
-        }
-        if newest.is_some() && !replaced.iter().any(|it| counters::is_in_string(&it.data)) {
+        if newest.is_some()
+            && !replaced.iter().any(|it| counters::is_in_string(&it.data))
+            && replaced.first().is_some_and(|it| !self.drafts(&KeyHash::of_record(&it.data)))
+        {
             // Do not wait for these ends. The latest string wins anyway, and an end waits long for
             // a node that has crashed.
             for record in replaced {

@@ -8,13 +8,15 @@
 pub(crate) mod outcomes;
 pub(crate) mod sessions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{
-    Ack, Commit, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
+    Commit, CommitOutcome, CopyUse, KeyRange, LockState, OpenOutcome, OwnCopies, RangePage,
+    ReasonToAsk,
 };
-use session::{Edit, Incarnation, SessionKey, SessionLimits, Time, UserName};
+use session::{Edit, SessionKey, SessionLimits, Time, Timestamp, UserName};
 use tokio::sync::broadcast::Receiver;
 
 use crate::WeakKeyspace;
@@ -51,15 +53,16 @@ pub trait Host: Clone + Send + Sync + 'static {
         read: impl FnOnce(OwnCopies<'_>) -> R,
     ) -> std::result::Result<R, ReasonToAsk>;
 
-    /// True for the process of this node.
-    fn is_own_process(&self, process: Incarnation) -> bool;
+    /// Waits for the lock of the key whose records belong to the user `key`, without a time limit.
+    /// With `stops_writes`, the owners refuse plain writes meanwhile.
+    fn lock(
+        &self,
+        key: SessionKey,
+        stops_writes: bool,
+    ) -> impl Future<Output = Result<Arc<dyn Lock>>> + Send;
 
-    /// Sends a probe to a process. True if the process is no connected peer, or has left an earlier
-    /// probe unanswered for as long as a write would wait.
-    fn misses_probe(&self, process: Incarnation) -> bool;
-
-    /// True if any other member [misses a probe](Self::misses_probe).
-    fn has_silent_member(&self) -> bool;
+    /// The stamp for the header of a new session.
+    fn next_timestamp(&self, key: SessionKey) -> Timestamp;
 
     /// Reads the first page of a range from the nodes that may have a part of it.
     fn read_range(&self, range: &KeyRange) -> impl Future<Output = Result<RangePage>> + Send;
@@ -91,6 +94,12 @@ pub trait Host: Clone + Send + Sync + 'static {
     fn subscribe(&self) -> Receiver<Message>;
 }
 
+/// The lock of a key. Dropping it ends the lock.
+pub trait Lock: Send + Sync {
+    /// What has become of it.
+    fn state(&self) -> LockState;
+}
+
 /// The settings of a [`Host`].
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -102,8 +111,6 @@ pub struct Settings {
     pub evicts_keys: bool,
     /// `limits.frame_bytes_max`
     pub frame_bytes_max: usize,
-    /// `replication.ack_required`
-    pub ack_required: bool,
     /// `session.attributes_max` and `session.session_bytes_max`
     pub session_limits: SessionLimits,
     /// True if `session.max_per_user` is set.
@@ -121,8 +128,6 @@ pub struct NewSession<'a> {
     pub life_ms: u64,
     /// Its first edits.
     pub edits: &'a [Edit],
-    /// The owners for which its creation waits.
-    pub level: Ack,
 }
 
 /// A published message, or an event of a key.

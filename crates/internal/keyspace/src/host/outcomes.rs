@@ -1,6 +1,7 @@
 //! How a write to a record can end.
 
 use futures_util::future::{BoxFuture, Shared};
+use protocol::{Commit, Lifecycle};
 use session::{Edit, EditError, VersionVector};
 
 use crate::error::{KeyspaceError, Result};
@@ -23,12 +24,18 @@ pub(crate) enum Attempt {
     Conflict,
 }
 
-/// The outcome of an edit that is on its way to the other owners.
-pub(crate) type Deferred = Shared<BoxFuture<'static, Result<Attempt>>>;
+/// The outcome of a write that is on its way to the owners.
+pub(crate) type Deferred = Shared<BoxFuture<'static, Result<()>>>;
 
 /// True if these edits would count twice if they were repeated.
 pub(crate) fn adds(edits: &[Edit]) -> bool {
     edits.iter().any(|edit| matches!(edit, Edit::Add(..)))
+}
+
+/// The same for a commit, which may be a group.
+pub(crate) fn commit_adds(commit: &Commit) -> bool {
+    let Lifecycle::Group(writes) = &commit.lifecycle else { return adds(&commit.edits) };
+    writes.iter().any(|write| adds(&write.edits))
 }
 
 pub(crate) fn refusal(error: &EditError) -> KeyspaceError {
@@ -41,7 +48,7 @@ pub(crate) fn refusal(error: &EditError) -> KeyspaceError {
         )),
         EditError::Overflow(_) => KeyspaceError::Overflow,
         EditError::Kind { .. } => KeyspaceError::WrongType,
-        // Rule intent-stops-writes (Q9).
+        // Rule lock-stops-writes (Q4).
         EditError::Changed(_) => KeyspaceError::NotReady,
     }
 }

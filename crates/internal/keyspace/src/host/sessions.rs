@@ -60,12 +60,8 @@ impl KeyHash {
         Self(UserName::new(str::from_utf8(&user).expect("it is ASCII")).expect("it is short"))
     }
 
-    pub(crate) fn as_str(&self) -> &str {
-        self.0.as_str()
-    }
-
-    pub(crate) fn slot(&self) -> Slot {
-        self.0.key().slot()
+    pub(crate) fn of_record(data: &RecordData) -> Self {
+        Self(data.header.user.clone().expect("each record has a user"))
     }
 
     /// The ids that the records of the key can have. Other keys may share them.

@@ -42,6 +42,9 @@ pub(crate) fn add(
     for (name, amount) in counters_of(register).into_iter().zip(amount.to_counters()?) {
         if let Some(AttributeValue::Counter(held)) = record.map(|it| it.data.content(&name)) {
             held.value().checked_add(amount)?;
+            // A draft does not know which writer is going to store the amount.
+            let mut totals = held.iter().map(|(_, it)| if amount < 0 { it.minus } else { it.plus });
+            totals.try_fold(amount.unsigned_abs(), u64::checked_add)?;
         }
         if amount != 0 || edits.is_empty() {
             edits.push(Edit::Add(name, amount));

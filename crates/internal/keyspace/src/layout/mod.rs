@@ -6,10 +6,8 @@
 //! - `counters`: what `INCR` and its relatives have added.
 //! - `number`: the decimal numbers that they add.
 //! - `elements`: the members of sets and sorted sets.
-//! - `snapshot`: fetched records, with edits that no owner has yet.
 
 pub(crate) mod counters;
 pub(crate) mod elements;
 pub(crate) mod number;
 pub(crate) mod record;
-pub(crate) mod snapshot;

@@ -2,9 +2,7 @@
 //!
 //! ```text
 //! replica.namespace   "resp." and the database, which no application can name
-//! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier;
-//!                     if a script has yet to replace the present one, both with a mark between them
-//! replica.intent      in an intent: what it stands for
+//! replica.expires-at  the latest expiry that it ever had · the present one, if that is earlier
 //! k                   its kind · the name
 //! v                   a string
 //! p                   the id of the record whose content it continues
@@ -16,16 +14,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use session::reserved::{DELETION_MARKER, EXPIRES_AT, INTENT, NAMESPACE, RECORD_IDENTITY, SOLE};
+use session::reserved::{DELETION_MARKER, EXPIRES_AT, NAMESPACE, RECORD_IDENTITY, SOLE};
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Incarnation, Time,
-    Timestamp,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeKind, AttributeName, Edit, EncodedValue, Time, Timestamp,
 };
 use sha2::{Digest as _, Sha256};
 
 use crate::host::Host;
 use crate::host::sessions::{RecordData, RecordId};
-use crate::layout::snapshot::SharedSnapshot;
 use crate::limits::{EXPIRY_FOLLOWS_MS, FRESH_MS, LIFE_MS, SET_LIFE_MS};
 use crate::types::{Expiry, Key, Kind};
 
@@ -36,14 +32,7 @@ pub(crate) const VALUE: AttributeName = AttributeName::from_static("v");
 pub(crate) const PREDECESSOR: AttributeName = AttributeName::from_static("p");
 pub(crate) const MEMBERS: AttributeName = AttributeName::from_static("m");
 
-/// How the name of a lease begins. The hash of its key follows.
-pub(crate) const LEASE_PREFIX: &str = "turn:";
-
 const NAMESPACE_PREFIX: &str = "resp.";
-
-/// Marks an expiry as provisional. It stands between the two times of the register, which are
-/// its first and its last eight bytes.
-const PROVISIONAL_MARK: &[u8] = b"?";
 
 /// The purpose of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,26 +63,9 @@ impl Role {
     }
 }
 
-/// What an [intent](crate::records::intents) stands for. A greater kind holds up more commands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum IntentKind {
-    /// Its process is silent, so it holds up nothing. This kind is never stored.
-    Abandoned = 0,
-    /// A single command that reads and writes. Plain writes wait for it.
-    Command = 1,
-    /// A script or transaction. Reads wait too.
-    Batch = 2,
-}
-
-/// The last edit of a plain write. It changes nothing, but fails while the key has an intent.
-pub(crate) const UNLESS_INTENT: Edit = Edit::Remove(AttributeName::from_static(INTENT));
-
-/// The kind and the process of an intent; `None` for any other record.
-pub(crate) fn intent(data: &RecordData) -> Option<(IntentKind, Incarnation)> {
-    let is_batch = data.attributes.register(INTENT)? == [IntentKind::Batch as u8];
-    let kind = if is_batch { IntentKind::Batch } else { IntentKind::Command };
-    Some((kind, data.header.created.incarnation))
-}
+/// The last edit of a plain write. It changes nothing, but fails while the key is locked.
+pub(crate) const UNLESS_LOCKED: Edit =
+    Edit::Remove(AttributeName::from_static(session::reserved::UNLESS_LOCKED));
 
 impl<'a> Key<'a> {
     /// The first edits of each new record of this key.
@@ -160,17 +132,6 @@ pub(crate) fn expiry_edit(expiry: Time) -> Edit {
         AttributeName::from_static(EXPIRES_AT),
         expiry.0.to_be_bytes().as_slice().into(),
     )
-}
-
-/// If `edit` writes the expiry `time`, marks that expiry as provisional.
-pub(crate) fn mark_provisional(edit: &mut Edit, time: Time) {
-    let time = time.0.to_be_bytes();
-    if let Edit::SetRegister(name, times) = edit
-        && name.as_str() == EXPIRES_AT
-        && times.bytes().ends_with(&time)
-    {
-        *times = [&times.bytes()[..time.len()], PROVISIONAL_MARK, &time].concat().into();
-    }
 }
 
 /// True if a record is *lasting*: it can live as long as its key. Records from earlier releases may
@@ -264,15 +225,25 @@ pub(crate) struct Record {
     pub(crate) id: RecordId,
     pub(crate) data: RecordData,
     pub(crate) role: Role,
-    /// The snapshot from which it was read.
-    pub(crate) snapshot: Option<SharedSnapshot>,
+}
+
+/// The records that a read has found.
+#[derive(Clone)]
+pub(crate) struct FoundRecords {
+    pub(crate) records: Vec<Record>,
+    /// True if a process outside of the cluster may hold more.
+    pub(crate) may_lack: bool,
+    /// True if other nodes have sent them.
+    pub(crate) is_fetched: bool,
+    /// When this node has read its own records, or has asked others for them.
+    pub(crate) asked: Time,
 }
 
 impl Record {
     /// `None` if the session is no record.
     pub(crate) fn new(id: RecordId, data: RecordData) -> Option<Self> {
         let (role, _) = identity(&data)?;
-        Some(Self { id, data, role, snapshot: None })
+        Some(Self { id, data, role })
     }
 
     pub(crate) fn name(&self) -> &[u8] {
@@ -295,12 +266,6 @@ impl Record {
     /// The expiry that the record was given.
     pub(crate) fn expiry(&self) -> Time {
         expiry(&self.data)
-    }
-
-    /// True if a script has created the key, and has yet to replace its provisional expiry.
-    pub(crate) fn has_provisional_expiry(&self) -> bool {
-        let times = self.data.attributes.register(EXPIRES_AT).unwrap_or_default();
-        times.len() == 2 * size_of::<Time>() + PROVISIONAL_MARK.len()
     }
 
     /// The expiry of the record or the end of its life, whichever comes first.

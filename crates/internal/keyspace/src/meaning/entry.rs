@@ -37,7 +37,7 @@ use session::{AttributeName, Edit, Time};
 
 use crate::error::{KeyspaceError, Result};
 use crate::layout::counters::{self, Counters};
-use crate::layout::record::{self, IntentKind, NEVER, Record, Role, UNLESS_INTENT, VALUE};
+use crate::layout::record::{self, NEVER, Record, Role, UNLESS_LOCKED, VALUE};
 use crate::limits::{CREATED_TOGETHER_MS, EMPTY_REUSED_MS};
 use crate::types::Kind;
 
@@ -63,8 +63,8 @@ pub(crate) struct Entry {
     pub(crate) is_write_blocked: bool,
     /// True if the key has expired, and its records have yet to be ended.
     pub(crate) has_expired: bool,
-    /// The greatest kind among the intents of the key.
-    pub(crate) intent: Option<IntentKind>,
+    /// True if other nodes have sent the records.
+    pub(crate) is_fetched: bool,
     /// True if the command has not waited for its turn, so that any write is a plain write.
     pub(crate) lacks_turn: bool,
     /// The cluster time of this state.
@@ -148,15 +148,11 @@ impl Entry {
     }
 
     /// The edits of a write that relies on this state. A plain write fails with
-    /// [`KeyspaceError::NotReady`] if it meets an intent, here or on the owner that executes it.
-    // Rule intent-stops-writes (Q9).
-    pub(crate) fn guard(&self, mut edits: Vec<Edit>) -> Result<Vec<Edit>> {
-        match (self.lacks_turn, self.intent) {
-            (false, _) | (true, Some(IntentKind::Abandoned)) => {}
-            (true, None) => edits.push(UNLESS_INTENT),
-            (true, Some(_)) => return Err(KeyspaceError::NotReady),
-        }
-        Ok(edits)
+    /// [`KeyspaceError::NotReady`] if the key is locked on the owner that executes it.
+    // Rule lock-stops-writes (Q4).
+    pub(crate) fn guard(&self, mut edits: Vec<Edit>) -> Vec<Edit> {
+        edits.extend(self.lacks_turn.then_some(UNLESS_LOCKED));
+        edits
     }
 
     /// The size of all live records, read or not.

@@ -5,10 +5,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use protocol::{
-    Ack, CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk,
-    StateRef, is_past_provisional_expiry,
+    CommitOutcome, CopyUse, KeyRange, OpenOutcome, OwnCopies, RangePage, ReasonToAsk, StateRef,
 };
-use session::{Edit, Incarnation, RECORD_LIFE_MS_MAX, Time, UserName, VersionVector};
+use session::{Edit, RECORD_LIFE_MS_MAX, Time, UserName, VersionVector};
 use tokio::time::Instant;
 
 use crate::Keyspace;
@@ -17,19 +16,8 @@ use crate::error::{KeyspaceError, Result};
 use crate::host::outcomes::{Attempt, Creation, adds, refusal};
 use crate::host::sessions::{DELETED, KeyHash, RecordData, RecordId, record_ids_of_slot};
 use crate::host::{Host, NewSession};
-use crate::layout::record::{self, IntentKind, Record};
+use crate::layout::record::{self, FoundRecords, Record};
 use crate::types::Key;
-
-/// The records that a read has found. `may_lack` is true if a process outside of the cluster may
-/// hold more.
-pub(crate) struct FoundRecords {
-    pub(crate) records: Vec<Record>,
-    pub(crate) may_lack: bool,
-    /// The [intents](crate::records::intents) beside the records.
-    pub(crate) intents: Vec<(IntentKind, Incarnation)>,
-    /// When this node has read its own records, or has asked others for them.
-    pub(crate) asked: Time,
-}
 
 /// This node's copies of the records of one key or one slot.
 pub(crate) struct LocalRecords<'a> {
@@ -44,12 +32,6 @@ impl LocalRecords<'_> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (RecordId, &RecordData)> {
         let sessions = self.copies.store().sessions_in(self.ids.clone());
         sessions.filter(|(_, it)| self.user.is_none() || it.header.user.as_ref() == self.user)
-    }
-
-    /// The [intents](crate::records::intents) beside the records.
-    pub(crate) fn intents(&self) -> impl Iterator<Item = (IntentKind, Incarnation)> {
-        let sessions = self.copies.store().sessions_in(self.ids.clone());
-        sessions.filter_map(|(_, data)| record::intent(data))
     }
 
     pub(crate) fn get(&self, id: RecordId) -> Option<&RecordData> {
@@ -89,42 +71,23 @@ impl<H: Host> Keyspace<H> {
     ) -> Option<R> {
         // The stopped clock of a script would hide a pause of the node.
         let now = if self.scope.now.is_some() { self.host().cluster_time() } else { now };
-        self.read_local_key(hash, CopyUse::Answer, now, read)
+        // An owner forwards its writes while its clock is wrong, or until it has caught up.
+        if self.forwarded(hash).is_some() {
+            return None;
+        }
+        let ids = hash.record_ids();
+        let first = *ids.start();
+        let read = |copies: OwnCopies<'_>| read(&LocalRecords { copies, ids, user: Some(&hash.0) });
+        self.host().read_own_copies(first, CopyUse::Answer, now, read).ok()?
     }
 
-    /// Like [`read_current_key`](Self::read_current_key), where old copies do no harm.
-    pub(crate) fn peek_key<R>(
-        &self,
-        hash: &KeyHash,
-        read: impl FnOnce(&LocalRecords<'_>) -> Option<R>,
-    ) -> Option<R> {
-        self.read_local_key(hash, CopyUse::Hint, self.now(), read)
-    }
-
-    /// The same for the shard of one record. `None` unless this node has its slot.
+    /// Calls `read` for the shard of one record, where old copies do no harm. `None` unless this node has its slot.
     pub(crate) fn peek_shard<R>(
         &self,
         id: RecordId,
         read: impl FnOnce(OwnCopies<'_>) -> R,
     ) -> Option<R> {
         self.host().read_own_copies(id, CopyUse::Hint, self.now(), read).ok()
-    }
-
-    fn read_local_key<R>(
-        &self,
-        hash: &KeyHash,
-        copy_use: CopyUse,
-        now: Time,
-        read: impl FnOnce(&LocalRecords<'_>) -> Option<R>,
-    ) -> Option<R> {
-        // A node that has just become an owner may still lack the edits of its snapshot.
-        if self.snapshot(hash).is_some() {
-            return None;
-        }
-        let ids = hash.record_ids();
-        let first = *ids.start();
-        let read = |copies: OwnCopies<'_>| read(&LocalRecords { copies, ids, user: Some(&hash.0) });
-        self.host().read_own_copies(first, copy_use, now, read).ok()?
     }
 
     /// Calls `read` under the lock of a shard. `None` if this node must ask others for the slot.
@@ -160,22 +123,17 @@ impl<H: Host> Keyspace<H> {
         let mut range = KeyRange { first, last, namespace: record::namespace(database) };
         let asked = self.now();
         let mut found =
-            FoundRecords { records: Vec::new(), may_lack: false, intents: Vec::new(), asked };
+            FoundRecords { records: Vec::new(), may_lack: false, is_fetched: true, asked };
         loop {
             let page = self.host().read_range(&range).await?;
             let RangePage { mut sessions, unconfirmed, next, may_lack } = page;
             for id in unconfirmed {
                 match self.host().read_session(id).await {
-                    // Only one owner has sent this record, and its copy may lack the real expiry.
-                    // Leave it out, so that no write ends it. Rule confirm-provisional (Q7).
-                    OpenOutcome::Session { session, .. }
-                        if is_past_provisional_expiry(&session, asked) => {}
                     OpenOutcome::Session { session, .. } => sessions.push((id, *session)),
                     OpenOutcome::Ended(_) | OpenOutcome::NotFound => {}
                     OpenOutcome::Unavailable(_) => return Err(KeyspaceError::NotReady),
                 }
             }
-            found.intents.extend(sessions.iter().filter_map(|(_, it)| record::intent(it)));
             found.records.extend(sessions.into_iter().filter_map(|(id, it)| Record::new(id, it)));
             found.may_lack |= may_lack;
             let Some(next) = next else { return Ok(found) };
@@ -191,17 +149,9 @@ impl<H: Host> Keyspace<H> {
         edits: &[Edit],
         timeout: Duration,
     ) -> Result<Creation> {
-        let hash = KeyHash::of(key);
-        // Rule sole-session (D14).
-        let skips_backups = self.scope.may_proceed
-            && !self.inner.settings.ack_required
-            && self.peek_key(&hash, |local| Some(local.is_first_owner())) != Some(true);
-        let level = if skips_backups { Ack::Local } else { Ack::All };
-        let session =
-            NewSession { key: id, user: hash.0, life_ms: RECORD_LIFE_MS_MAX, edits, level };
+        let user = KeyHash::of(key).0;
+        let session = NewSession { key: id, user, life_ms: RECORD_LIFE_MS_MAX, edits };
         let outcome = Box::pin(self.host().create_session(session, timeout)).await;
-        self.outdate_snapshot(id, adds(edits));
-        self.note_write(key.database, id, &outcome);
         if outcome == CommitOutcome::TooManySessions {
             return Ok(Creation::AlreadyExists);
         }

@@ -1,6 +1,9 @@
 //! Tells the node which keys are read, for `resp.maxmemory_policy`. The node notices writes by
 //! itself.
 
+use protocol::Commit;
+use session::VersionVector;
+
 use crate::Keyspace;
 use crate::host::Host;
 use crate::host::sessions::RecordData;
@@ -18,7 +21,9 @@ impl<H: Host> Keyspace<H> {
         if let Some(record) = entry.live.first()
             && self.must_note_read(&record.data)
         {
-            self.host().commit_detached(editing(record, Vec::new()));
+            // No owner has the version of a record in a draft.
+            let context = VersionVector::new();
+            self.host().commit_detached(Commit { context, ..editing(record, Vec::new()) });
         }
     }
 }

@@ -97,7 +97,7 @@ impl<H: Host> Keyspace<H> {
     fn part_with(&self, key: Key<'_>, wanted: &Wanted) -> Option<Entry> {
         let hash = KeyHash::of(key);
         let now = self.now();
-        let (mut entry, intents) = self.read_current_key(&hash, now, |local| {
+        let mut entry = self.read_current_key(&hash, now, |local| {
             let is_small = local.iter().nth(SMALL_SET_RECORDS_MAX).is_none();
             if is_small || local.may_lack() {
                 return None;
@@ -105,12 +105,21 @@ impl<H: Host> Keyspace<H> {
             let mut sets = self.inner.large_sets.0.lock();
             let set = sets.entry(hash.clone()).or_default();
             set.update(local.iter());
-            Some((set.select(wanted, local, now)?, Vec::from_iter(local.intents())))
+            set.select(wanted, local, now)
         })?;
+        if self.with_draft(&hash, |draft| draft.has_ended_record()) == Some(true) {
+            return None;
+        }
+        if self.with_draft(&hash, |draft| draft.is_changed()) == Some(true) {
+            let (unread_bytes, mut records) = (entry.unread_bytes, entry.live);
+            records.append(&mut entry.empty);
+            self.with_draft(&hash, |draft| draft.overlay(&mut records));
+            entry = Entry::new(records, now);
+            entry.unread_bytes = unread_bytes;
+        }
         if !entry.exists() {
             return None;
         }
-        entry.intent = self.greatest_intent(&intents);
         self.note_read(&entry);
         Some(entry)
     }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::pin::pin;
 
-use futures_util::FutureExt as _;
-use protocol::{CopyUse, is_past_provisional_expiry};
+use protocol::CopyUse;
 use session::Time;
 use tokio::time::{sleep, timeout};
 
@@ -13,10 +12,11 @@ use crate::Keyspace;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
 use crate::host::sessions::{KeyHash, RecordData, RecordId, record_ids_of_slot};
-use crate::layout::record::{self, Record};
-use crate::limits::{LOOKUP_RETRY_INTERVAL, PAUSE_MIN, WAIT_STEPS};
+use crate::layout::record::{self, FoundRecords, Record};
+use crate::limits::{LOOKUP_RETRY_INTERVAL, READ_DRAFTS_MAX, WAIT_STEPS};
 use crate::meaning::entry::Entry;
-use crate::records::access::{FoundRecords, LocalRecords};
+use crate::records::access::LocalRecords;
+use crate::scope::command::TurnPolicy;
 use crate::types::{Key, Kind};
 
 /// The state of a key in this cluster.
@@ -42,16 +42,7 @@ impl FoundRecords {
                 records.extend(Record::new(id, data.clone()));
             }
         }
-        Self { records, may_lack: local.may_lack(), intents: local.intents().collect(), asked: now }
-    }
-
-    /// This node's records of a key. `None` if only a fetch can tell whether one of them has
-    /// expired.
-    // Rule confirm-provisional (Q7).
-    fn of_key(local: &LocalRecords<'_>, now: Time) -> Option<Self> {
-        let found = Self::among(local, now, |_| true);
-        let is_unsure = found.records.iter().any(|it| is_past_provisional_expiry(&it.data, now));
-        if is_unsure { None } else { Some(found) }
+        Self { records, may_lack: local.may_lack(), is_fetched: false, asked: now }
     }
 
     /// False if what the command needs may be outside of the cluster.
@@ -63,7 +54,6 @@ impl FoundRecords {
     /// The time at which to evaluate the records: `now`, or just before the first record that has
     /// expired during the fetch. Another node may have prolonged that record meanwhile, and a write
     /// that took it for expired would end it on all nodes.
-    // Rule silent-holder-loses-lease (Q3).
     fn time_to_judge(&self, now: Time) -> Time {
         let ends = self.records.iter().map(Record::end).filter(|end| self.asked < *end);
         ends.min().map_or(now, |end| now.min(end.minus(1)))
@@ -134,45 +124,41 @@ impl<H: Host> Keyspace<H> {
     /// Unlike [`entry`](Self::entry), it does not wait for processes outside of the cluster.
     pub(crate) async fn look_up(&self, key: Key<'_>, needs: Needs) -> Result<Lookup> {
         let hash = KeyHash::of(key);
-        if let Some(snapshot) = self.snapshot(&hash)
-            && let Some(entry) =
-                Box::pin(self.in_time(self.read_snapshot(&snapshot, key).map(Ok))).await?
-        {
-            self.expect_expiry_of(key, &entry);
-            return Ok(Lookup { entry, is_certain: true });
-        }
-        let now = self.now();
-        let mut local = self.read_current_key(&hash, now, |local| FoundRecords::of_key(local, now));
-        // Even an owner may lack a write of this batch, because it forwards the creation of a key
-        // that must be absent (rule D14).
-        if let Some(found) = &local
-            && self.scope.provisional.is_some()
-            && Box::pin(self.lacks_own_write(key.database, &hash, &found.records)).await?
-        {
-            local = None;
-        }
-        let mut found = match local {
-            Some(found) if found.is_enough(needs) => found,
-            Some(_) | None => Box::pin(self.in_time(self.fetch_key(key, &hash))).await?,
+        let earlier = self.with_draft(&hash, |draft| draft.found.clone()).flatten();
+        let mut found = match earlier.filter(|found| found.is_enough(needs)) {
+            Some(found) => found,
+            None => self.find(key, &hash, needs).await?,
         };
-        found.records.retain(|it| it.name() == key.name);
-        let is_certain = found.is_enough(needs);
+        let was_enough = found.is_enough(needs);
         let time = found.time_to_judge(self.now());
+        // A lock that a script has checked must not change hands before the script deletes it.
+        if self.scope.turns == TurnPolicy::Held
+            && !found.records.is_empty()
+            && self.command().is_some_and(|command| command.drafts.len() < READ_DRAFTS_MAX)
+        {
+            self.change_draft(&hash, |_| ());
+        }
+        self.with_draft(&hash, |draft| {
+            draft.found = Some(found.clone());
+            draft.overlay(&mut found.records);
+        });
+        let is_certain = was_enough || found.is_enough(needs);
         let mut entry = Entry::new(found.records, time);
-        entry.intent = self.greatest_intent(&found.intents);
-        self.expect_expiry_of(key, &entry);
+        entry.is_fetched = found.is_fetched;
         Ok(Lookup { entry, is_certain })
     }
 
-    /// Like [`fetch`](Self::fetch), but a script or transaction finds its own writes.
-    async fn fetch_key(&self, key: Key<'_>, hash: &KeyHash) -> Result<FoundRecords> {
-        loop {
-            let found = self.fetch(key.database, hash.record_ids()).await?;
-            if !self.lacks_own_write(key.database, hash, &found.records).await? {
-                return Ok(found);
+    async fn find(&self, key: Key<'_>, hash: &KeyHash, needs: Needs) -> Result<FoundRecords> {
+        let now = self.now();
+        let all = |local: &LocalRecords<'_>| Some(FoundRecords::among(local, now, |_| true));
+        let mut found = match self.read_current_key(hash, now, all) {
+            Some(found) if found.is_enough(needs) => found,
+            Some(_) | None => {
+                Box::pin(self.in_time(self.fetch(key.database, hash.record_ids()))).await?
             }
-            sleep(PAUSE_MIN).await;
-        }
+        };
+        found.records.retain(|it| it.name() == key.name);
+        Ok(found)
     }
 
     /// The records in a range, from the nodes that may have some. It tries until the node stops,

@@ -14,10 +14,9 @@ use crate::WeakKeyspace;
 use crate::error::Result;
 use crate::host::Host;
 use crate::host::sessions::{EXPIRED, RecordData};
-use crate::layout::record::{self, IntentKind, Record};
+use crate::layout::record::{self, Record};
 use crate::limits::{
-    EMPTY_REUSED_MS, LEASE_RENEWED_AFTER, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS,
-    THOROUGH_SWEEP_EVERY,
+    EMPTY_REUSED_MS, SWEEP_INTERVAL, SWEEP_KEYS_MAX, SWEEP_STEPS, THOROUGH_SWEEP_EVERY,
 };
 use crate::records::reading::{Lookup, Needs};
 use crate::records::upgrade;
@@ -37,12 +36,6 @@ pub(crate) async fn run<H: Host>(keyspace: WeakKeyspace<H>) {
             if is_thorough && step == 0 {
                 keyspace.inner.large_sets.forget_unused();
             }
-            keyspace.inner.snapshots.write().retain(|_, snapshot| snapshot.strong_count() > 0);
-            keyspace
-                .inner
-                .yielded
-                .lock()
-                .retain(|_, (_, ended)| ended.elapsed() < LEASE_RENEWED_AFTER);
             let mut due = Due::default();
             for slot in step * STEP_SLOTS..(step + 1) * STEP_SLOTS {
                 keyspace.find_due(slot, is_thorough, &mut due);
@@ -93,12 +86,14 @@ impl<H: Host> Keyspace<H> {
     }
 
     pub(crate) async fn clean(&self, key: Key<'_>) -> Result<()> {
-        let Lookup { entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
+        let Lookup { mut entry, is_certain } = self.look_up(key, Needs::AnyRecord).await?;
         // Rule unknown-is-not-absent (V16): the majority may have prolonged the key, and an end
-        // from here would win over that. So may a script whose clock has stopped.
-        if !is_certain || entry.intent > Some(IntentKind::Abandoned) {
+        // from here would win over that.
+        if !is_certain {
             return Ok(());
         }
+        // So may a script whose clock has stopped.
+        entry.lacks_turn = true;
         let mut entry = self.purge(key, entry).await?;
         entry.empty.retain(|it| is_abandoned(&it.data, entry.now));
         self.end_all(&entry.empty, EXPIRED).await?;

@@ -2,26 +2,30 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use protocol::limits::EDITS_MAX;
 use protocol::{Ack, Commit, CommitOutcome, Lifecycle};
 use session::reserved::SOLE;
-use session::{AttributeName, Edit, EndReason, SKEW_MS_MAX, Time, VersionVector};
+use session::{
+    AttributeName, Edit, EndReason, RECORD_LIFE_MS_MAX, SKEW_MS_MAX, SessionHeader, Time,
+    VersionVector,
+};
 use tokio::time::Instant;
 
 use crate::Keyspace;
 use crate::count;
 use crate::error::{KeyspaceError, Result};
 use crate::host::Host;
-use crate::host::outcomes::{Attempt, Creation, adds};
-use crate::host::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordId};
-use crate::layout::record::{LEASE_PREFIX, NEVER, Record, Role, UNLESS_INTENT};
+use crate::host::outcomes::{Attempt, Creation, adds, commit_adds};
+use crate::host::sessions::{DISCARDED, EXPIRED, KeyHash, RENAMED, RecordData, RecordId};
+use crate::layout::record::{self, NEVER, Record, Role, UNLESS_LOCKED};
 use crate::limits::{
-    COMMIT_TIMEOUT, DATABASES, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL,
-    MARKER_SPREADS_MS, NAME_BYTES_MAX,
+    COMMIT_TIMEOUT, EDIT_BYTES_MAX, FIRST_ATTEMPT, LOOKUP_RETRY_INTERVAL, NAME_BYTES_MAX,
+    WRITE_SPREADS_MS,
 };
 use crate::meaning::entry::Entry;
 use crate::records::reading::Needs;
+use crate::records::storing::start;
+use crate::scope::command::TurnPolicy;
 use crate::types::{Key, Kind};
 
 /// A record that is about to begin.
@@ -54,7 +58,7 @@ impl<H: Host> Keyspace<H> {
                 listener(key.name);
             }
             // Under a turn, the round trip would hold up all commands that wait for the key.
-            if self.is_single_without_turn() {
+            if entry.lacks_turn {
                 Box::pin(self.confirm_markers(&entry)).await;
             }
         }
@@ -65,7 +69,7 @@ impl<H: Host> Keyspace<H> {
     /// still serve the old value after the reply to a dropped write.
     async fn confirm_markers(&self, entry: &Entry) {
         for marker in &entry.markers {
-            if entry.now.since(marker.created()) < MARKER_SPREADS_MS {
+            if entry.now.since(marker.created()) < WRITE_SPREADS_MS {
                 let same_expiry = Vec::from_iter(marker.write_expiry(marker.expiry(), entry.now));
                 // The write is dropped in any case, so its client has nothing to repeat.
                 let _ = self.commit_edits(editing(marker, same_expiry)).await;
@@ -75,11 +79,15 @@ impl<H: Host> Keyspace<H> {
 
     /// Ends the dead records of an entry, and announces its expiry.
     pub(crate) async fn purge(&self, key: Key<'_>, mut entry: Entry) -> Result<Entry> {
-        self.end_all(&std::mem::take(&mut entry.dead), EXPIRED).await?;
-        if std::mem::take(&mut entry.has_expired) {
-            if key.database == DATABASES && key.name.starts_with(LEASE_PREFIX.as_bytes()) {
-                tracing::debug!("ended a lease that has expired");
+        for record in std::mem::take(&mut entry.dead) {
+            if entry.lacks_turn {
+                let end = ending(record.id, record.data.version, EXPIRED);
+                Box::pin(self.commit_end(Commit { edits: entry.guard(Vec::new()), ..end })).await?;
+            } else {
+                Box::pin(self.end_record(&record, EXPIRED)).await?;
             }
+        }
+        if std::mem::take(&mut entry.has_expired) {
             count(&self.inner.expired);
             self.announce("expired", key);
         }
@@ -106,28 +114,29 @@ impl<H: Host> Keyspace<H> {
         mut new: NewRecord<'_>,
         entry: &Entry,
     ) -> Result<Creation> {
-        self.end_all(&entry.empty, EXPIRED).await?;
+        let hash = KeyHash::of(new.key);
+        // Its lock keeps rivals away, and a key that the batch has written is not for them to take.
+        if self.with_draft(&hash, |draft| draft.grant.is_some() || draft.is_changed()) == Some(true)
+        {
+            self.end_all(&entry.empty, EXPIRED).await?;
+            return self.create_within(&new, COMMIT_TIMEOUT).await;
+        }
+        if let Some(mut command) = self.command() {
+            command.has_stored = true;
+            command.drafts.remove(&hash);
+        }
+        let keys = self.plain();
+        keys.end_all(&entry.empty, EXPIRED).await?;
         new.content.insert(0, sole_mark());
         let first = new.random_id();
-        let created = self.create_as(first, &new, FIRST_ATTEMPT).await;
+        let created = keys.create_as(first, &new, FIRST_ATTEMPT).await;
         if created != Err(KeyspaceError::Unavailable) {
             return created;
         }
-        // The creation may have been forwarded to an owner that has crashed. No intent may stop the
+        // The creation may have been forwarded to an owner that has crashed. No lock may stop the
         // search for its record.
-        new.content.retain(|edit| *edit != UNLESS_INTENT);
-        let created = Box::pin(self.create_sole_again(&new, first)).await;
-        if new.key.database == DATABASES
-            && !matches!(created, Ok(Creation::Done(id, _)) if id == first)
-        {
-            // An owner that was only slow may yet create the first lease, which nobody would end.
-            let keys = self.plain();
-            tokio::spawn(async move {
-                tokio::time::sleep(FIRST_ATTEMPT).await;
-                keys.start_ending_id(first, VersionVector::new());
-            });
-        }
-        created
+        new.content.retain(|edit| *edit != UNLESS_LOCKED);
+        Box::pin(keys.create_sole_again(&new, first)).await
     }
 
     /// The second attempt of [`create_sole`](Self::create_sole). An owner also refuses it if the
@@ -143,9 +152,7 @@ impl<H: Host> Keyspace<H> {
             if entry.exists() {
                 let own = entry.live.iter().find(|record| record.id == first);
                 let Some(own) = own else { return Ok(Creation::AlreadyExists) };
-                if !self.scope.may_proceed || self.inner.settings.ack_required {
-                    self.confirm_sole(new.key, own).await?;
-                }
+                self.confirm_sole(new.key, own).await?;
                 return Ok(Creation::Done(first, own.data.version.clone()));
             }
             // A record is in the way, but this node cannot see it: the crashed owner may have sent
@@ -189,83 +196,93 @@ impl<H: Host> Keyspace<H> {
         }
         let mut edits = new.key.first_edits(new.role, new.expiry);
         edits.extend_from_slice(&new.content);
-        self.mark_provisional(new.key, &mut edits);
         check_size(&edits)?;
-        self.commit_creation(new.key, id, &edits, timeout).await
+        let hash = KeyHash::of(new.key);
+        if !self.drafts(&hash) {
+            return self.commit_creation(new.key, id, &edits, timeout).await;
+        }
+        self.make_room(&hash, id, &edits).await?;
+        let created = self.host().next_timestamp(id);
+        let header = SessionHeader {
+            created,
+            hard_deadline: created.hlc.time().plus(RECORD_LIFE_MS_MAX),
+            idle_ms: RECORD_LIFE_MS_MAX,
+            user: Some(hash.0.clone()),
+        };
+        let empty = Record { id, data: RecordData::new(header), role: new.role };
+        let limits = self.inner.settings.session_limits.for_records();
+        self.change_draft(&hash, |draft| draft.create(&empty, edits, &limits))?;
+        Ok(Creation::Done(id, VersionVector::new()))
     }
 
     /// Edits a record. Unless they include an addition, the edits may be applied twice.
-    pub(crate) async fn edit(&self, record: &Record, mut edits: Vec<Edit>) -> Result<Attempt> {
-        if self.scope.provisional.is_some()
-            && let Some(key) = Key::of(&record.data)
-        {
-            self.mark_provisional(key, &mut edits);
-        }
+    pub(crate) async fn edit(&self, record: &Record, edits: Vec<Edit>) -> Result<Attempt> {
         check_size(&edits)?;
-        if let Some(snapshot) = &record.snapshot {
-            return Box::pin(self.edit_snapshot(snapshot, record, edits)).await;
+        let hash = KeyHash::of_record(&record.data);
+        if self.drafts(&hash) {
+            self.make_room(&hash, record.id, &edits).await?;
+            let limits = self.inner.settings.session_limits.for_records();
+            self.change_draft(&hash, |draft| draft.edit(record, edits, &limits))?;
+            return Ok(Attempt::Written);
         }
-        if self.may_defer(record, &edits) && self.executes(record) {
-            return Box::pin(self.defer(record, editing(record, edits))).await;
+        let commit = editing(record, edits);
+        if !self.may_defer(record) {
+            return self.commit_edits(commit).await;
         }
-        self.commit_to(record, editing(record, edits)).await
-    }
-
-    /// Starts a commit, and leaves the wait for the other owners to the reply. It makes only one
-    /// attempt, because a second one could overtake the next command.
-    async fn defer(&self, record: &Record, commit: Commit) -> Result<Attempt> {
+        // A second attempt could overtake the next command.
         let keys = self.plain();
-        let mut edit = async move { keys.commit_once(commit).await }.boxed();
-        if let Some(attempt) = (&mut edit).now_or_never() {
-            return attempt;
+        let write = start(async move { keys.commit_once(commit).await.map(drop) });
+        if let Some(Err(refusal)) = write.peek() {
+            return Err(refusal.clone());
         }
-        match &self.scope.command {
-            Some(command) if self.executes(record) => command.deferred().push(edit.shared()),
-            Some(_) | None => return edit.await,
-        }
+        self.command()
+            .into_iter()
+            .for_each(|mut it| it.deferred.push((hash.clone(), write.clone())));
         Ok(Attempt::Written)
     }
 
-    /// Like [`commit_edits`](Self::commit_edits), and the next reads of a batch find the edits.
-    pub(crate) async fn commit_to(&self, record: &Record, commit: Commit) -> Result<Attempt> {
-        let adds = adds(&commit.edits);
-        let outcome = self.commit_with_retry(commit).await;
-        if self.scope.provisional.is_some()
-            && let Some(key) = Key::of(&record.data)
-        {
-            self.note_write(key.database, record.id, &outcome);
-        }
-        self.finish_write(record.id, adds, &outcome)
+    /// True if a plain write may leave the wait for the other owners to its reply. Stores write to one
+    /// sorted set in each request, often on one connection. Such a write cannot start again if its
+    /// record ends, so no session is written in this way, and no record that is about to expire.
+    fn may_defer(&self, record: &Record) -> bool {
+        self.scope.turns == TurnPolicy::EachCommand
+            && matches!(record.role, Role::Data(Kind::Set | Kind::SortedSet))
+            && record.end() > self.host().cluster_time().plus(SKEW_MS_MAX)
+            && record::is_lasting(&record.data)
+            && self.executes(record.id, &record.data.version)
     }
 
-    /// Sends a commit from [`editing`], whose size the caller has checked.
+    /// Sends a commit whose size the caller has checked.
     pub(crate) async fn commit_edits(&self, commit: Commit) -> Result<Attempt> {
-        let (id, adds) = (commit.key, adds(&commit.edits));
-        let outcome = self.commit_with_retry(commit).await;
-        self.finish_write(id, adds, &outcome)
+        let (outcome, adds) = self.commit_with_retry(commit, COMMIT_TIMEOUT).await;
+        self.finish_write(adds, &outcome)
     }
 
     /// Sends a commit, and repeats it once if an owner has failed. A commit with an addition is
-    /// never repeated.
-    pub(crate) async fn commit_with_retry(&self, commit: Commit) -> CommitOutcome {
-        if !adds(&commit.edits) {
+    /// never repeated; the flag tells of one.
+    pub(crate) async fn commit_with_retry(
+        &self,
+        commit: Commit,
+        timeout: Duration,
+    ) -> (CommitOutcome, bool) {
+        let adds = commit_adds(&commit);
+        if !adds {
             let outcome = self.host().commit(commit.clone(), FIRST_ATTEMPT).await;
             if !matches!(outcome, CommitOutcome::Unavailable(_) | CommitOutcome::Unknown) {
-                return outcome;
+                return (outcome, adds);
             }
         }
-        Box::pin(self.host().commit(commit, COMMIT_TIMEOUT)).await
+        (Box::pin(self.host().commit(commit, timeout)).await, adds)
     }
 
     /// Sends a commit, and never repeats it.
     pub(crate) async fn commit_once(&self, commit: Commit) -> Result<Attempt> {
-        let (id, adds) = (commit.key, adds(&commit.edits));
+        let adds = commit_adds(&commit);
         let outcome = self.host().commit(commit, COMMIT_TIMEOUT).await;
-        self.finish_write(id, adds, &outcome)
+        self.finish_write(adds, &outcome)
     }
 
-    fn finish_write(&self, id: RecordId, adds: bool, outcome: &CommitOutcome) -> Result<Attempt> {
-        self.outdate_snapshot(id, adds);
+    pub(crate) fn finish_write(&self, adds: bool, outcome: &CommitOutcome) -> Result<Attempt> {
         if adds && *outcome == CommitOutcome::Unknown {
             return Err(KeyspaceError::Uncertain);
         }
@@ -281,19 +298,18 @@ impl<H: Host> Keyspace<H> {
         record: Option<&Record>,
         mut content: Vec<Edit>,
     ) -> Result<Attempt> {
-        self.share_expiry(key, entry).await?;
+        self.share_expiry(entry).await?;
         let new_expiry = self.scope.expiry.map(|it| it.resolve(NEVER, entry.now, self.host()));
-        let expiry = new_expiry.unwrap_or_else(|| self.expiry_to_keep(key, entry));
+        let expiry = new_expiry.unwrap_or_else(|| entry.expiry());
         if new_expiry.is_some() && entry.live.len() > 1 {
             Box::pin(self.write_expiry_time(entry, expiry)).await?;
         }
-        let stores_no_expiry = record.is_some() && self.expires_with_other_script(key, entry);
         let Some(record) = record.or_else(|| entry.reusable(kind)) else {
-            let content = entry.guard(content)?;
+            let content = entry.guard(content);
             self.create(NewRecord { key, role: Role::Data(kind), expiry, content }).await?;
             return Ok(Attempt::Written);
         };
-        if new_expiry.is_some() || (record.expiry() != expiry && !stores_no_expiry) {
+        if new_expiry.is_some() || record.expiry() != expiry {
             content.extend(record.write_expiry(expiry, entry.now));
         }
         // Removed fields must not use up the attribute names. Rule overflow-registers (A6).
@@ -301,14 +317,14 @@ impl<H: Host> Keyspace<H> {
         if let Some(edit) = record.data.begin_overflow(&limits) {
             content.insert(0, edit);
         }
-        self.edit(record, entry.guard(content)?).await
+        self.edit(record, entry.guard(content)).await
     }
 
     /// Before a write to a hash, gives all its records the expiry that the key reports. Otherwise
     /// the write could expire early, and uncover the value that it has replaced.
-    pub(crate) async fn share_expiry(&self, key: Key<'_>, entry: &Entry) -> Result<()> {
+    pub(crate) async fn share_expiry(&self, entry: &Entry) -> Result<()> {
         let expiry = entry.expiry();
-        if entry.kind() != Some(Kind::Hash) || self.expires_with_other_script(key, entry) {
+        if entry.kind() != Some(Kind::Hash) {
             return Ok(());
         }
         for record in &entry.live {
@@ -325,7 +341,7 @@ impl<H: Host> Keyspace<H> {
     pub(crate) async fn write_expiry_time(&self, entry: &Entry, expiry: Time) -> Result<Attempt> {
         for record in &entry.live {
             if let Some(edit) = record.write_expiry(expiry, entry.now)
-                && self.edit(record, entry.guard(vec![edit])?).await? == Attempt::Conflict
+                && self.edit(record, entry.guard(vec![edit])).await? == Attempt::Conflict
             {
                 return Ok(Attempt::Conflict);
             }
@@ -336,32 +352,40 @@ impl<H: Host> Keyspace<H> {
     /// Ends a record. Only a renaming conflicts with an earlier end.
     pub(crate) async fn end(
         &self,
+        hash: &KeyHash,
         id: RecordId,
-        context: VersionVector,
+        context: &VersionVector,
         reason: EndReason,
     ) -> Result<Attempt> {
-        // The record may be a lock that guards the deferred edits of this command, so they finish
-        // first. If they fail, the reply reports that.
-        let _ = self.confirm_edits().await;
-        self.forget_write(id);
-        let commit = ending(id, context, reason);
+        // An end answers the unconfirmed writes to its record at once, although no other owner may
+        // have either of them. If such a write fails, the reply reports that.
+        let _ = self.await_writes(None).await;
+        if !self.drafts(hash) {
+            return self.commit_end(ending(id, context.clone(), reason)).await;
+        }
+        self.make_room(hash, id, &[]).await?;
+        self.change_draft(hash, |draft| draft.end(id, context, reason));
+        Ok(Attempt::Written)
+    }
+
+    pub(crate) async fn end_record(&self, record: &Record, reason: EndReason) -> Result<Attempt> {
+        self.end(&KeyHash::of_record(&record.data), record.id, &record.data.version, reason).await
+    }
+
+    async fn commit_end(&self, commit: Commit) -> Result<Attempt> {
         match self.commit_once(commit.clone()).await {
             // The commit may have been forwarded to an owner that has crashed. A renaming is not
             // repeated: it would mistake its own first attempt for the end by another command.
-            Err(KeyspaceError::Unavailable) if reason != RENAMED => self.commit_once(commit).await,
+            Err(KeyspaceError::Unavailable) if commit.lifecycle != Lifecycle::End(RENAMED) => {
+                self.commit_once(commit).await
+            }
             attempt => attempt,
         }
     }
 
     /// Ends a record that no longer counts, without waiting. If that fails, the next write ends it.
     pub(crate) fn start_ending(&self, record: &Record) {
-        self.start_ending_id(record.id, record.data.version.clone());
-    }
-
-    pub(crate) fn start_ending_id(&self, id: RecordId, context: VersionVector) {
-        self.forget_write(id);
-        self.host().commit_detached(ending(id, context, DISCARDED));
-        self.outdate_snapshot(id, false);
+        self.host().commit_detached(ending(record.id, record.data.version.clone(), DISCARDED));
     }
 
     /// Ends the records of a key that a session log may yet restore. It ends only records that are
@@ -374,13 +398,20 @@ impl<H: Host> Keyspace<H> {
         }
         let markers = entry.markers.iter().map(Record::created);
         let before = markers.fold(entry.now.minus(2 * SKEW_MS_MAX), Time::min);
-        Box::pin(self.commit_once(KeyHash::of(key).ending_all(before))).await.map(drop)
+        let hash = KeyHash::of(key);
+        if !self.drafts(&hash) {
+            return Box::pin(self.commit_once(hash.ending_all(before))).await.map(drop);
+        }
+        // That end follows the draft, and must not take a record that a later write has used again.
+        self.end_all(&entry.empty, EXPIRED).await?;
+        self.command().into_iter().for_each(|mut it| it.last_ends.push(hash.ending_all(before)));
+        Ok(())
     }
 
     /// Ends records, in this order.
     pub(crate) async fn end_all(&self, records: &[Record], reason: EndReason) -> Result<()> {
         for record in records {
-            Box::pin(self.end(record.id, record.data.version.clone(), reason)).await?;
+            Box::pin(self.end_record(record, reason)).await?;
         }
         Ok(())
     }
@@ -413,7 +444,7 @@ pub(crate) fn editing(record: &Record, edits: Vec<Edit>) -> Commit {
     Commit { key: record.id, lifecycle: Lifecycle::Keep, context, edits, level: Ack::All }
 }
 
-pub(crate) const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
+const fn ending(id: RecordId, context: VersionVector, reason: EndReason) -> Commit {
     Commit {
         key: id,
         lifecycle: Lifecycle::End(reason),

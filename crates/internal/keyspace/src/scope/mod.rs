@@ -3,8 +3,8 @@
 //! It may use `meaning`, `layout` and `host`. It sends nothing to other nodes. `atomicity` sets this
 //! state up, and `records` consults it at each read and write.
 //!
-//! - `command`: the turns that a command has, and the edits for which it need not wait at once.
-//! - `provisional`: the expiries that keys have until a script or transaction sets the real ones.
+//! - `command`: the drafts of a command, and the writes for which its reply waits.
+//! - `draft`: one key with the writes that are not stored yet.
 
 pub(crate) mod command;
-pub(crate) mod provisional;
+pub(crate) mod draft;

@@ -232,6 +232,22 @@ impl Cluster {
         self.doubts.is_minority
     }
 
+    /// True if other members may have gone on without this process, which has yet to report its
+    /// silence, as just after a pause.
+    pub(crate) fn may_have_been_passed_over(&self, now: Time) -> bool {
+        self.doubts.has_unnoticed_silence(now) && self.may_be_passed_over()
+    }
+
+    /// False if no other member can serve without this one: it is the tie-breaker of two, or the last.
+    pub(crate) fn may_be_passed_over(&self) -> bool {
+        self.has_running_peer() && (self.peers.len() > 1 || self.needs_peers())
+    }
+
+    /// False if all other members have stopped, or their ports are closed.
+    pub(crate) fn has_running_peer(&self) -> bool {
+        self.peers.values().any(|peer| !peer.has_ended)
+    }
+
     pub(crate) const fn is_in_silence(&self) -> bool {
         self.doubts.is_silence
     }

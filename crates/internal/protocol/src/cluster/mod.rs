@@ -54,8 +54,6 @@ struct Peer {
     silent_since: Option<Time>,
     /// `None` until its first message of this generation.
     last_received: Option<Time>,
-    /// When the first probe since its last message was sent.
-    probed: Option<Time>,
     /// True if a read that began after its last message has ended without its answer.
     owes_answer: bool,
     /// Its last sign of life; `None` until its first heartbeat.
@@ -135,7 +133,6 @@ impl Cluster {
             self.peers.entry(peer).or_insert(Peer {
                 silent_since,
                 last_received: None,
-                probed: None,
                 owes_answer: false,
                 heard: None,
                 is_given_up: false,
@@ -243,7 +240,6 @@ impl Cluster {
     pub(crate) fn note_received(&mut self, from: Incarnation, now: Time) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
         peer.last_received = Some(now);
-        peer.probed = None;
         peer.owes_answer = false;
         true
     }
@@ -252,12 +248,6 @@ impl Cluster {
     pub(crate) fn last_heard(&self, member: Incarnation) -> Option<Time> {
         let peer = self.peers.get(&member).filter(|peer| peer.silent_since.is_none())?;
         peer.heard.or(peer.last_received)
-    }
-
-    pub(crate) fn note_probed(&mut self, member: Incarnation, now: Time) {
-        if let Some(peer) = self.peers.get_mut(&member) {
-            peer.probed.get_or_insert(now);
-        }
     }
 
     /// A read that `began` then has asked this member, and has ended without its answer.
@@ -269,11 +259,6 @@ impl Cluster {
 
     pub(crate) fn owes_answer(&self, member: Incarnation) -> bool {
         self.peers.get(&member).is_some_and(|peer| peer.owes_answer)
-    }
-
-    /// For how many milliseconds the member has left a probe unanswered.
-    pub(crate) fn unanswered_ms(&self, member: Incarnation, now: Time) -> Option<u64> {
-        Some(now.since(self.peers.get(&member)?.probed?))
     }
 
     /// When the last message of the member arrived in this generation.

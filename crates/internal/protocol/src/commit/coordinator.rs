@@ -4,11 +4,11 @@ use session::{Incarnation, Time};
 
 use super::forwarded::OutgoingCommit;
 use crate::cluster::Cluster;
-use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS, SUSPECT_MS};
+use crate::limits::{FORWARD_WITHOUT_PROBE_MS, STALLED_MS};
 use crate::message::{Commit, Lifecycle};
 use crate::options::Options;
 use crate::outbox::{Outbox, PeerOutbox};
-use crate::users::{creates_lease, creates_sole_session};
+use crate::users::creates_sole_session;
 
 /// The owner that should execute these edits: this node if it may stamp, else the first
 /// reachable owner that `may_ask` accepts. Owners in the oldest layout come first, because they
@@ -89,8 +89,7 @@ pub(crate) fn next_coordinator(
 }
 
 /// The owner that creates a sole session; `None` until that owner answers a probe. All nodes must
-/// choose the same owner, so each owner gets its time to answer before a later one is chosen. A lease
-/// leaves with the probe, because [`skips_owner`] takes it back if no answer comes.
+/// choose the same owner, so each owner gets its time to answer before a later one is chosen.
 // Rule sole-session (D14).
 fn sole_creator(
     cluster: &Cluster,
@@ -104,46 +103,14 @@ fn sole_creator(
         let stalled_ms = outbox.peer(owner).map_or(STALLED_MS, PeerOutbox::stalled_ms);
         let has_had_time = now.since(outgoing.began) >= stalled_ms;
         outgoing.may_ask(owner, now)
-            && !skips_owner(cluster, outbox, commit, owner, now)
             && (!has_had_time || was_heard_since(cluster, owner, outgoing.began))
     })?;
     let since = outgoing.began.min(now.minus(FORWARD_WITHOUT_PROBE_MS));
-    let leaves_with_probe =
-        creates_lease(commit) && cluster.unanswered_ms(creator, now).unwrap_or(0) < STALLED_MS;
-    (creator == cluster.local || leaves_with_probe || was_heard_since(cluster, creator, since))
-        .then_some(creator)
-}
-
-/// True if this commit creates a lease, and only a probe can tell whether its owner answers.
-pub(crate) fn needs_probe_beside(
-    cluster: &Cluster,
-    commit: &Commit,
-    owner: Incarnation,
-    now: Time,
-) -> bool {
-    creates_lease(commit) && !was_heard_since(cluster, owner, now.minus(FORWARD_WITHOUT_PROBE_MS))
+    (creator == cluster.local || was_heard_since(cluster, creator, since)).then_some(creator)
 }
 
 fn was_heard_since(cluster: &Cluster, owner: Incarnation, since: Time) -> bool {
     cluster.last_received(owner).is_some_and(|at| at >= since)
-}
-
-/// True if this commit creates a lease, and the owner has stopped answering. All commands for a key
-/// wait for its lease.
-// Rule sole-session (D14).
-pub(crate) fn skips_owner(
-    cluster: &Cluster,
-    outbox: &Outbox,
-    commit: &Commit,
-    owner: Incarnation,
-    now: Time,
-) -> bool {
-    let heard = cluster.last_received(owner).unwrap_or_default();
-    let Some(peer) = outbox.peer(owner) else { return false };
-    // A node without a copy sends no batches. If no suspicion follows, its probe was only dropped.
-    let unanswered_ms = cluster.unanswered_ms(owner, now).unwrap_or(0);
-    creates_lease(commit)
-        && (peer.is_stalled(heard, now) || (peer.stalled_ms()..SUSPECT_MS).contains(&unanswered_ms))
 }
 
 /// True if the first owner executes this commit, because two owners at once could each accept

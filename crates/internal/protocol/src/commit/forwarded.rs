@@ -196,7 +196,14 @@ impl ForwardedCommits {
             outgoing.commit.lifecycle = Lifecycle::Keep;
         }
         outgoing.commit.edits.clear();
-        outgoing.commit.context.join(&receipt.version);
+        if let Lifecycle::Group(writes) = &mut outgoing.commit.lifecycle {
+            for write in writes {
+                write.header = None;
+                write.edits.clear();
+            }
+        } else {
+            outgoing.commit.context.join(&receipt.version);
+        }
         outgoing.early_answer = Some(receipt);
         outgoing.deadline = deadline;
         outgoing.cluster_deadline = None;

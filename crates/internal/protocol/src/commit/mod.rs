@@ -5,6 +5,7 @@ mod coordinator;
 mod departed;
 mod end;
 mod forwarded;
+mod group;
 mod pending;
 mod quorum;
 mod required;
@@ -18,9 +19,10 @@ use crate::cluster::Cluster;
 use crate::event::CommitOutcome;
 use crate::options::Options;
 use crate::outbox::Outbox;
-pub(crate) use coordinator::{coordinator, needs_probe_beside, next_coordinator, skips_owner};
+pub(crate) use coordinator::{coordinator, next_coordinator};
 pub(crate) use end::{UnprovenEnds, ends_without_copy, is_logout};
 pub(crate) use forwarded::{ForwardState, ForwardedCommits};
+pub(crate) use group::PendingGroup;
 pub(crate) use pending::{Displaced, PendingCommit, PendingCommits, Requester, Target};
 pub(crate) use quorum::Quorum;
 pub(crate) use required::{is_guarded, lacks_other_owner, required_level};
@@ -40,7 +42,7 @@ pub(crate) fn may_still_acknowledge(
 ) -> bool {
     let quorum = Quorum::of(cluster);
     let got = pending_commit.acknowledged_by();
-    let is_end = matches!(pending_commit.target, Target::End(_));
+    let is_end = pending_commit.is_end();
     let able = |owner: Incarnation| {
         let last_received = cluster.last_received(owner).unwrap_or_default();
         let peer = outbox.peer(owner).filter(|peer| peer.can_acknowledge(key));

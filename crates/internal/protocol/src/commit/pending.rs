@@ -11,7 +11,7 @@ use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::{PENDING_COMMITS_MAX, WITNESS_WAIT_MS};
 
 /// The receiver of a commit's outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Requester {
     /// A request of this process.
     Local(Ticket),
@@ -67,6 +67,10 @@ impl PendingCommit {
             deadline,
             acks: SmallVec::new(),
         }
+    }
+
+    pub(crate) const fn is_end(&self) -> bool {
+        matches!(self.target, Target::End(_))
     }
 
     /// Processes that have it, and the epoch in which each acknowledged it.
@@ -327,6 +331,11 @@ impl PendingCommits {
                     .retain(|(incarnation, ack_epoch)| counts(*key, *incarnation, *ack_epoch));
             }
         }
+    }
+
+    /// The commits whose sessions may belong to the user with this key.
+    pub(crate) fn of_user(&self, user: SessionKey) -> impl Iterator<Item = &PendingCommit> {
+        self.by_key.range(user.prefix_range()).flat_map(|(_, commits)| commits)
     }
 
     /// Sessions whose acknowledgements a commit waits for.

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use session::{Incarnation, Time};
 
-use crate::limits::{HEARTBEAT_MS, STALLED_MS, STALLED_ROUND_TRIPS, SUSPECT_MS, TICK_MS};
+use crate::limits::{HEARTBEAT_MS, SUSPECT_MS, TICK_MS};
 use crate::membership::MemberName;
 pub use clock::ClockState;
 use health::Health;
@@ -88,7 +88,7 @@ struct Peer {
     heard: Time,
     /// Its last heartbeat or other message; `None` until its first heartbeat.
     last_sign: Option<Time>,
-    /// When [`Liveness::misses_probe`] has sent the probe that is still unanswered.
+    /// When [`Liveness::probe`] has sent the probe that is still unanswered.
     probed: Option<Time>,
     /// When it became suspected.
     suspected: Option<Time>,
@@ -314,15 +314,6 @@ impl Liveness {
                 self.events.push_back(LivenessEvent::Send(name.clone(), probe));
             }
         }
-    }
-
-    /// Probes a process. True if it is not connected, or if it has left a probe unanswered for as
-    /// long as a write would wait (rule C1).
-    pub fn misses_probe(&mut self, process: Incarnation, round_trip_ms: u64, now: Time) -> bool {
-        self.probe(process, now);
-        let peer = self.peers.values().find(|peer| peer.incarnation == process);
-        let probed = peer.and_then(|peer| peer.probed);
-        probed.is_none_or(|at| now.since(at) >= STALLED_MS + STALLED_ROUND_TRIPS * round_trip_ms)
     }
 
     /// Sends heartbeats and suspects silent peers.

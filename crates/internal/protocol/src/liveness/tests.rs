@@ -37,20 +37,21 @@ fn a_silent_peer_is_suspected_and_a_heartbeat_clears_it() {
 }
 
 #[test]
-fn a_peer_misses_a_probe_until_it_answers() {
+fn a_peer_gets_one_probe_until_it_answers() {
     let mut liveness = Liveness::new(Incarnation(1));
     let name: MemberName = "b".into();
-    assert!(liveness.misses_probe(Incarnation(2), 0, Time(0)));
     liveness.handle_up(&name, Incarnation(2), Time(0));
     drain(&mut liveness);
-    for (ms, has_missed) in [(400, false), (849, false), (850, true)] {
-        assert_eq!(liveness.misses_probe(Incarnation(2), 100, Time(ms)), has_missed);
+    for ms in [400, 850] {
+        liveness.probe(Incarnation(2), Time(ms));
     }
     let probe = Heartbeat { sent: Time(400), echo: None };
     assert_eq!(drain(&mut liveness), [LivenessEvent::Send(name.clone(), probe)]);
     let answer = Heartbeat { sent: Time(900), echo: Some((Time(400), 0)) };
     liveness.handle_heartbeat(&name, answer, Time(900));
-    assert!(!liveness.misses_probe(Incarnation(2), 100, Time(900)));
+    drain(&mut liveness);
+    liveness.probe(Incarnation(2), Time(900));
+    assert_eq!(drain(&mut liveness).len(), 1);
 }
 
 /// Tests rule wrong-clock (H3): the same three clocks, as seen from each of three nodes.

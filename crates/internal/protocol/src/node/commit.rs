@@ -1,9 +1,10 @@
 //! Executes the edits of a request on the copy of this node, and answers once enough owners have
 //! them.
 
+use session::reserved::UNLESS_LOCKED;
 use session::{
-    ABSOLUTE_TIMEOUT_MS_MAX, Delta, DeltaBody, Edit, EndReason, HybridTime, Session, SessionHeader,
-    SessionKey, Time, Timestamp, Tombstone, VersionVector,
+    ABSOLUTE_TIMEOUT_MS_MAX, AttributeName, Delta, DeltaBody, Edit, EndReason, HybridTime, Session,
+    SessionHeader, SessionKey, Time, Timestamp, Tombstone, VersionVector,
 };
 
 use super::Node;
@@ -20,10 +21,7 @@ use crate::persistence::Unrestored;
 use crate::read::PendingRead;
 use crate::store::{ApplyOutcome, StateRef};
 use crate::unavailable::UnavailableReason;
-use crate::users::{
-    creates_lease, device_deadline, ended_device, meets_intent, only_sets_expiry,
-    sign_out_tombstone,
-};
+use crate::users::{device_deadline, ended_device, only_sets_expiry, sign_out_tombstone};
 
 impl Node {
     pub(super) fn start_commit(
@@ -48,7 +46,9 @@ impl Node {
             | Lifecycle::Replace(..)
             | Lifecycle::Keep
             | Lifecycle::End(EndReason::Rotated) => true,
-            Lifecycle::End(_) | Lifecycle::EndAll(_) | Lifecycle::List => false,
+            Lifecycle::End(_) | Lifecycle::EndAll(_) | Lifecycle::List | Lifecycle::Group(_) => {
+                false
+            }
         };
         if fails_if_ended && matches!(self.store.get(commit.key), Some(StateRef::Ended(_))) {
             return self.answer(Requester::Local(ticket), CommitOutcome::Gone);
@@ -67,6 +67,9 @@ impl Node {
         match commit.lifecycle {
             Lifecycle::EndAll(time) => return self.end_all_sessions(requester, &commit, time, now),
             Lifecycle::List => return self.start_list(requester, commit, deadline, now),
+            Lifecycle::Group(writes) => {
+                return self.execute_group(requester, writes, commit.level, now);
+            }
             // Rule catch-up-after-silence (N7): one of the user's sessions may have ended.
             Lifecycle::Create(ref header) | Lifecycle::Replace(ref header, _)
                 if self.may_have_missed_writes(now)
@@ -145,8 +148,11 @@ impl Node {
     }
 
     pub(super) fn execute_locally(&mut self, requester: Requester, commit: &Commit, now: Time) {
-        if let Some(name) = meets_intent(&self.store, commit) {
-            let changed = session::EditError::Changed(name.clone());
+        let is_forwarded = matches!(requester, Requester::Peer(..));
+        if self.lock_table.stops(commit)
+            || is_forwarded && self.lock_table.has_overtaken(commit, &self.store)
+        {
+            let changed = session::EditError::Changed(AttributeName::from_static(UNLESS_LOCKED));
             return self.answer(requester, CommitOutcome::Refused(changed));
         }
         match (&commit.lifecycle, commit.lifecycle.header()) {
@@ -165,12 +171,9 @@ impl Node {
     // counts as its write, the edits as a write of this node. A session without edits gets a stamp
     // of this node too, because the token must name a node that has the session.
     fn create(&mut self, requester: Requester, commit: &Commit, header: SessionHeader, now: Time) {
-        let left = if creates_lease(commit) {
-            self.memory.room_for_leases(&self.store)
-        } else {
-            let is_sign_in = header.user.is_some();
-            self.memory.growth_left(&self.store, &self.cluster, commit.key.slot(), is_sign_in, now)
-        };
+        let is_sign_in = header.user.is_some();
+        let left =
+            self.memory.growth_left(&self.store, &self.cluster, commit.key.slot(), is_sign_in, now);
         if left == 0 {
             return self.answer(requester, CommitOutcome::Full);
         }
@@ -365,7 +368,7 @@ impl Node {
         version: VersionVector,
         now: Time,
     ) {
-        let may_be_missed = is_guarded(&self.cluster, requester, commit)
+        let may_be_missed = self.is_guarded(requester, commit)
             && self.outbox.iter().any(|(_, peer)| peer.may_lack(commit.key));
         if required_level(&self.options, commit) == Ack::Local && !may_be_missed {
             let receipt = CommitReceipt { version, report: AckReport::default() };
@@ -373,6 +376,11 @@ impl Node {
         }
         self.mark_owners(commit.key, &version);
         self.answer_when_acknowledged(requester, commit, version, Target::Version, now);
+    }
+
+    /// Only the Redis port sends groups, and this owner may have none.
+    fn is_guarded(&self, requester: Requester, commit: &Commit) -> bool {
+        is_guarded(&self.cluster, requester, commit) || self.groups.contains_key(&requester)
     }
 
     /// Answers once enough owners have acknowledged.
@@ -385,7 +393,7 @@ impl Node {
         now: Time,
     ) {
         let key = commit.key;
-        let is_guarded = is_guarded(&self.cluster, requester, commit);
+        let is_guarded = self.is_guarded(requester, commit);
         let wait_ms =
             if is_guarded { self.options.guarded_wait_ms() } else { self.options.ack_timeout_ms };
         let deadline = self.ack_deadline(requester, wait_ms, now);
@@ -418,6 +426,9 @@ impl Node {
     }
 
     pub(super) fn answer(&mut self, requester: Requester, outcome: CommitOutcome) {
+        if self.groups.contains_key(&requester) {
+            return self.answer_grouped(requester, outcome);
+        }
         match requester {
             Requester::Local(ticket) => self.events.push_back(Event::Committed(ticket, outcome)),
             Requester::Peer(peer, request) => {

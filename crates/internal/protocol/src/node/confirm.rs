@@ -17,7 +17,10 @@ impl Node {
     pub(super) fn ask_to_confirm(&mut self, requester: Requester, commit: &Commit, now: Time) {
         let Requester::Peer(requester, request) = requester else { return };
         let key = commit.key;
-        if !self.is_distant(requester) || !self.needs_only_acks(commit) {
+        if !self.is_distant(requester)
+            || !self.needs_only_acks(commit)
+            || self.groups.contains_key(&Requester::Peer(requester, request))
+        {
             return;
         }
         let mut backups = self.owners(key);

@@ -4,13 +4,14 @@ use session::{Incarnation, Time};
 
 use super::Node;
 use crate::commit::{
-    ForwardState, Requester, ends_without_copy, is_guarded, may_begin, needs_probe_beside,
-    next_coordinator, skips_owner,
+    ForwardState, Requester, ends_without_copy, is_guarded, may_begin, next_coordinator,
 };
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
-use crate::limits::{EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, REQUEST_MS_MAX};
+use crate::limits::{
+    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, GROUP_WRITES_MAX, REQUEST_MS_MAX,
+};
 use crate::liveness::ClockState;
-use crate::message::{Commit, Lane, Lifecycle, Message};
+use crate::message::{Commit, GroupedWrite, Lane, Lifecycle, Message};
 use crate::numbers::Number;
 use crate::read::PendingRead;
 use crate::unavailable::UnavailableReason;
@@ -86,8 +87,6 @@ impl Node {
                 if !self.forwarded_commits.may_return(target) {
                     self.finish_forward(number, CommitOutcome::Unknown);
                 }
-            } else if skips_owner(&self.cluster, &self.outbox, &outgoing.commit, target, now) {
-                self.finish_forward(number, CommitOutcome::Unknown);
             } else if outgoing.is_late(now)
                 && self.lanes.confirm_loss(target, Lane::Live, outgoing.sent)
                 && self.retry_budget.spend(now)
@@ -114,10 +113,14 @@ impl Node {
                     self.execute(requester, outgoing.commit, deadline, now);
                 }
             }
+            // Rule version-overlap (W2).
+            Some(next)
+                if matches!(outgoing.commit.lifecycle, Lifecycle::Group(_))
+                    && self.has_older_wire(next) =>
+            {
+                self.refuse_forward(number, UnavailableReason::NoCoordinator);
+            }
             Some(next) => {
-                if needs_probe_beside(&self.cluster, &outgoing.commit, next, now) {
-                    self.probe_owners(number, now);
-                }
                 if let Some(number) = self.forwarded_commits.renumber(number) {
                     self.send_forward(number, next, now);
                 }
@@ -184,7 +187,6 @@ impl Node {
             if previous.is_some_and(|sent| !self.lanes.confirm_loss(owner, Lane::Live, sent)) {
                 continue;
             }
-            self.cluster.note_probed(owner, now);
             let have = have.clone();
             self.send(
                 owner,
@@ -325,13 +327,20 @@ impl Node {
         commit: Commit,
         now: Time,
     ) {
-        if commit.edits.len() > EDITS_MAX {
+        let grouped = if let Lifecycle::Group(it) = &commit.lifecycle { &it[..] } else { &[] };
+        if commit.edits.len() > EDITS_MAX
+            || grouped.len() > GROUP_WRITES_MAX
+            || grouped.iter().any(|write| write.edits.len() > EDITS_MAX)
+        {
             return self.report_violation(from, Violation::LimitExceeded);
         }
         if !self.store.holds(commit.key.slot()) {
             return self.report_violation(from, Violation::WrongShard);
         }
-        if commit.key.is_user() != commit.lifecycle.is_for_user() {
+        let is_foreign =
+            |write: &GroupedWrite| write.key.is_user() || write.key.prefix() != commit.key.prefix();
+        if commit.key.is_user() != commit.lifecycle.is_for_user() || grouped.iter().any(is_foreign)
+        {
             return self.report_violation(from, Violation::MalformedDelta);
         }
         let deadline =

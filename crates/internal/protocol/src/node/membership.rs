@@ -87,6 +87,7 @@ impl Node {
             return;
         }
         self.cluster.handle_removal();
+        self.forget_locks();
         self.unsynced.forget_incarnation();
         self.release_sign_ins(now);
         // Rule confirm-with-witness (C3): the others go on without this node, and perhaps without

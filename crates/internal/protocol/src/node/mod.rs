@@ -11,6 +11,7 @@
 //! forward     commits at another owner      evict      memory that runs short
 //! log         sessions from the disk        confirm    backups answer the forwarding node
 //! touch       uses that leave together      trust      silences and refusals
+//! lock        locks of the Redis port       group      several writes in one step
 //! ```
 
 mod apply;
@@ -19,7 +20,9 @@ mod confirm;
 mod evict;
 mod forward;
 mod getters;
+mod group;
 mod handoff;
+mod lock;
 mod log;
 mod membership;
 mod read;
@@ -29,21 +32,22 @@ mod touch;
 mod trust;
 mod users;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use session::{HybridClock, Incarnation, Time};
 
 pub use self::getters::Lag;
 pub use self::trust::{CopyUse, OverduePeer, OwnCopies};
 use crate::cluster::Cluster;
-use crate::commit::{ForwardedCommits, PendingCommits, UnprovenEnds};
+use crate::commit::{ForwardedCommits, PendingCommits, PendingGroup, Requester, UnprovenEnds};
 use crate::counters::Counters;
 use crate::ends::{Ends, SessionEnd};
 use crate::event::{Event, Ticket};
 use crate::lanes::{Lanes, barrier};
 use crate::limits::ANSWERS_MAX;
 use crate::liveness::ClockState;
-use crate::membership::View;
+use crate::locks::{LockTable, OwnLock};
+use crate::membership::{MemberName, View};
 use crate::memory::Memory;
 use crate::message::{Commit, Envelope, Lane, Message, Transmit};
 use crate::options::Options;
@@ -98,12 +102,17 @@ pub struct Node {
     events: VecDeque<Event>,
     /// Output that waits for the log (rule J2).
     unsynced: Unsynced,
+    /// The members whose last link had an earlier wire version.
+    older_members: BTreeSet<MemberName>,
 
     // These begin anew with each join.
     cluster: Cluster,
     lanes: Lanes,
     outbox: Outbox,
     pending_commits: PendingCommits,
+    groups: BTreeMap<Requester, PendingGroup>,
+    lock_table: LockTable,
+    own_locks: BTreeMap<Ticket, OwnLock>,
     repair: Repair,
     supplier: Supplier,
     retry_budget: RetryBudget,
@@ -131,10 +140,14 @@ impl Node {
             transmits: VecDeque::new(),
             events: VecDeque::new(),
             unsynced: Unsynced::default(),
+            older_members: BTreeSet::new(),
             cluster: Cluster::before_join(&options),
             lanes: Lanes::new(options.has_reliable_lanes),
             outbox: Outbox::new(options.outbox_sessions_max),
             pending_commits: PendingCommits::default(),
+            groups: BTreeMap::new(),
+            lock_table: LockTable::default(),
+            own_locks: BTreeMap::new(),
             repair: Repair::new(options.repair_interval_ms, options.jitter_seed),
             supplier: Supplier::new(options.repair_bytes_per_second, Time(0)),
             retry_budget: RetryBudget::new(Time(0)),
@@ -271,6 +284,9 @@ impl Node {
             }
             Message::Compared { round } => self.handle_compared(from, round, now),
             Message::Pull => self.repair.schedule_now(from, now),
+            Message::Lock(request) => self.handle_lock(from, request, now),
+            Message::Locked(request) => self.handle_locked(from, request, now),
+            Message::Unlock(request) => self.handle_unlock(from, request, now),
         }
     }
 
@@ -292,6 +308,7 @@ impl Node {
         self.tick_forwarded_commits(now);
         self.tick_barriers(now);
         self.tick_pending_commits(now);
+        self.tick_locks(now);
         self.tick_sweep(now);
         self.tick_evict(now);
         self.tick_user_limits(now);
@@ -312,6 +329,7 @@ impl Node {
             && !self.may_have_missed_writes(now)
             && self.cluster.view.next_layout().is_none()
             && self.is_idle()
+            && !self.has_locks()
             && self.touches.len() == 0
             && self.repair.may_idle(now)
             && !self.memory.is_short(&self.store, now)

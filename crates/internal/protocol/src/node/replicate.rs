@@ -104,10 +104,12 @@ impl Node {
             if epoch <= self.cluster.view.epoch {
                 self.answer_hopeless(key, now);
             }
+            self.answer_locks_of(key, now);
         }
         for (key, refusal) in refused {
             let has_ended = refusal.end_delta(key).is_some();
             self.handle_refusal(from, key, refusal, now);
+            self.answer_locks_of(key, now);
             if has_ended && was_sent && !outdated.contains(&key) {
                 // The peer knows of the end, even if this node's own tombstone is still on its way.
                 self.count_ack((from, epoch), key, None);

@@ -98,8 +98,9 @@ impl Node {
     /// times.
     // Rules ended-executor (F4), ack-level (C1).
     pub fn overdue_peers(&self, now: Time) -> impl Iterator<Item = OverduePeer> + '_ {
-        let may_be_overdue =
-            self.cluster.has_clients_without_tokens() || self.cluster.is_in_silence();
+        let may_be_overdue = self.cluster.has_clients_without_tokens()
+            || self.cluster.is_in_silence()
+            || self.has_locks();
         let peers = may_be_overdue.then(|| self.outbox.iter()).into_iter().flatten();
         let owners = peers.filter_map(move |(process, outbox)| {
             let heard = self.cluster.last_heard(process)?;
@@ -133,6 +134,16 @@ impl Node {
             self.begin_catching_up(now);
         }
         self.cluster.note_time(now);
+        let loses_locks = match change {
+            TrustChange::Resumed(_) => self.cluster.has_running_peer(),
+            TrustChange::SilenceBegan { .. } => self.cluster.may_be_passed_over(),
+            TrustChange::SilenceEnded { peers, .. } => !peers.is_empty(),
+            TrustChange::Withdrawn(_) => true,
+            TrustChange::Contact(_) | TrustChange::Need(_) => false,
+        };
+        if loses_locks {
+            self.lose_locks(now);
+        }
         if let TrustChange::Resumed(pause_ms) = *change {
             if self.cluster.may_have_missed_writes(now) {
                 self.pending_reads.postpone(pause_ms, now);

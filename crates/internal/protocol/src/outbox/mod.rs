@@ -321,10 +321,18 @@ impl PeerOutbox {
         let mut deltas = Vec::with_capacity(self.queue.len().min(BATCH_DELTAS_MAX));
         let mut carried = SentSessions::with_capacity(deltas.capacity());
         let mut bytes = 0;
-        while deltas.len() < BATCH_DELTAS_MAX && bytes < BATCH_BYTES_MAX {
-            let Some(key) = self.queue.pop_front() else {
-                break;
+        while deltas.len() < BATCH_DELTAS_MAX
+            && let Some(&key) = self.queue.front()
+        {
+            // Rule one-step (Q5): the end of a record stays with the large record that replaces it.
+            let ends_previous = || {
+                carried.last().is_some_and(|(last, _): &SentSession| last.prefix() == key.prefix())
+                    && store.tombstone(key).is_some()
             };
+            if bytes >= BATCH_BYTES_MAX && !ends_previous() {
+                break;
+            }
+            self.queue.pop_front();
             let Some(dirty) = self.dirty.get_mut(&key).filter(|dirty| dirty.queued) else {
                 continue;
             };
@@ -335,7 +343,7 @@ impl PeerOutbox {
                 continue;
             };
             let size = delta.size_bytes();
-            if bytes > 0 && bytes + size > BATCH_BYTES_MAX {
+            if bytes > 0 && bytes + size > BATCH_BYTES_MAX && !ends_previous() {
                 dirty.queued = true;
                 self.queue.push_front(key);
                 break;
@@ -353,10 +361,22 @@ impl PeerOutbox {
         if deltas.is_empty() {
             return None;
         }
+        Some(self.begin_batch(deltas, carried, now))
+    }
+
+    /// An empty batch, unless one is unanswered. The wait for a silent peer then begins before any
+    /// write needs that peer.
+    pub(crate) fn probe(&mut self, now: Time) -> Option<Batch> {
+        let is_idle = self.in_flight.values().all(|batch| batch.overdue);
+        (is_idle && self.unreachable_since.is_none())
+            .then(|| self.begin_batch(Vec::new(), SentSessions::new(), now))
+    }
+
+    fn begin_batch(&mut self, deltas: Vec<Delta>, carried: SentSessions, now: Time) -> Batch {
         let number = self.next_batch;
         self.next_batch += 1;
         self.in_flight.insert(number, InFlight { sent: now, carried, overdue: false });
-        Some(Batch { number, deltas })
+        Batch { number, deltas }
     }
 
     /// Rule dirty-until-acked (B1): an acknowledgement confirms only what its batch carried. A

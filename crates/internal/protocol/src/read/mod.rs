@@ -98,7 +98,6 @@ impl ReadContext<'_> {
             Some(StateRef::Alive(session)) if confirmed => {
                 self.evaluate_copy(session, read, all_answered, now)
             }
-            None if self.awaits_replaced_expiry(read, now) => None,
             None if confirmed
                 && (self.may_deny_unconfirmed(read, now) || read.has_found_user()) =>
             {

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use session::reserved::NAMESPACE;
 use session::{Incarnation, Session, SessionKey, Time};
 
-use super::{PendingRead, Purpose, ReadContext};
+use super::{PendingRead, ReadContext};
 use crate::limits::{RANGE_PAGE_BYTES_MAX, RANGE_PAGE_SESSIONS_MAX};
 use crate::range::{KeyRange, RangePage};
 use crate::store::{StateRef, Store};
 use crate::unavailable::Claim;
-use crate::users::is_past_provisional_expiry;
 
 impl ReadContext<'_> {
     /// Combines the pages of a read that has all the answers it needs.
@@ -72,28 +71,6 @@ impl ReadContext<'_> {
         }
         let may_lack = self.why_uncertain(Claim::RangeComplete(slot), now).is_some();
         RangePage { sessions, unconfirmed: Vec::from_iter(unconfirmed), next, may_lack }
-    }
-
-    /// True while the read of a key would return a provisional expiry that has passed, and a reachable
-    /// owner has yet to answer. That owner may have the expiry with which the script has succeeded.
-    // Rule confirm-provisional (Q7).
-    pub(super) fn awaits_replaced_expiry(&self, read: &PendingRead, now: Time) -> bool {
-        let Purpose::Range(_, range) = &read.purpose else { return false };
-        // The read of a whole slot ends no record.
-        if range.first.prefix() != range.last.prefix() {
-            return false;
-        }
-        let started = self.cluster.clock_state.to_cluster(read.started);
-        let received = read.pages.values().flat_map(|page| &page.sessions).map(|(_, it)| it);
-        let own = self.store.sessions_in(range.first..=range.last).map(|(_, it)| it);
-        // The usual read must not pay for combining its pages twice.
-        if !received.chain(own).any(|copy| is_past_provisional_expiry(copy, started)) {
-            return false;
-        }
-        let page = self.combine_pages(read, range, now);
-        let mut owners = self.cluster.placement.owners(read.key.slot());
-        page.sessions.iter().any(|(_, record)| is_past_provisional_expiry(record, started))
-            && owners.any(|it| self.cluster.is_reachable(it) && !self.has_answered(read, it))
     }
 }
 

@@ -9,10 +9,7 @@ mod refresh_token;
 mod sign_out;
 
 pub(crate) use device::{device_deadline, ended_device};
-pub use keys::is_past_provisional_expiry;
-pub(crate) use keys::{
-    creates_lease, creates_sole_session, expires_at, meets_intent, only_sets_expiry,
-};
+pub(crate) use keys::{creates_sole_session, expires_at, is_plain_write, only_sets_expiry};
 pub(crate) use limit::UserLimits;
 pub(crate) use list::{count_sessions, list_sessions};
 pub(crate) use refresh_token::{

@@ -4,7 +4,7 @@
 //! encoded [`Frame::Envelope`](super::Frame::Envelope). The sender queues all parts at once, so they
 //! follow each other on their lane.
 
-use super::{ENVELOPE, LAST_PART, PART, WIRE_VERSION_MIN, WireError};
+use super::{ENVELOPE, LAST_PART, PART, WIRE_VERSION, WIRE_VERSION_MIN, WireError};
 use crate::codec;
 use crate::limits::{LONG_MESSAGE_BYTES_MAX, PART_BYTES_MAX};
 use crate::message::Envelope;
@@ -45,7 +45,7 @@ impl Assembler {
             self.bytes = bytes;
             return Ok(None);
         }
-        let [WIRE_VERSION_MIN, ENVELOPE, body @ ..] = bytes.as_slice() else {
+        let [WIRE_VERSION_MIN..=WIRE_VERSION, ENVELOPE, body @ ..] = bytes.as_slice() else {
             return Err(WireError::Undecodable);
         };
         // A batch of this length never has the compact form.

@@ -7,7 +7,7 @@ use protocol::{
     Ack, Commit, CommitOutcome, CopyUse, KeyRange, Lifecycle, Message, OpenOutcome, RangePage,
     StateRef, Ticket, Violation,
 };
-use session::reserved::{EXPIRES_AT, NAMESPACE, PORT_NAMESPACE, SOLE};
+use session::reserved::{EXPIRES_AT, NAMESPACE, SOLE};
 use session::{Edit, SessionKey, Time, UserName};
 
 use crate::support::membership::SLOTS;
@@ -264,54 +264,6 @@ fn a_sole_creation_waits_for_the_first_owner_as_long_as_a_write_does() {
     assert!((STALLED_MS..STALLED_MS + 2 * TICK_MS).contains(&net.now.since(began)));
     let creation = session_of(&mut net, owners[1], &lock, 2, SOLE);
     assert_eq!(net.try_commit(owners[1], creation), CommitOutcome::TooManySessions);
-}
-
-fn lease_of(net: &mut Net, host: usize, number: u8) -> Commit {
-    let mut creation = session_of(net, host, &user("lease"), number, SOLE);
-    creation.edits[0] = set(NAMESPACE, PORT_NAMESPACE);
-    Commit { level: Ack::One, ..creation }
-}
-
-/// Tests rule sole-session (D14).
-#[test]
-fn a_lease_does_not_wait_for_the_answer_to_its_probe() {
-    let mut net = Net::synced(3);
-    let owners = net.owners(0, user("lease").key());
-    net.lose(|envelope| matches!(envelope.message, Message::Fetched { .. }));
-    net.run_ms(100);
-    let (creation, began) = (lease_of(&mut net, owners[2], 1), net.now);
-    net.commit(owners[2], Commit { level: Ack::Local, ..creation });
-    assert!(net.now.since(began) < STALLED_MS);
-}
-
-/// Tests rule sole-session (D14): the first attempts go to the crashed owner. In the later rounds,
-/// the survivors know that it is silent, and have not heard from each other lately.
-#[test]
-fn the_survivors_of_a_crash_create_one_lease() {
-    let mut net = Net::synced(4);
-    let owners = net.owners(0, user("lease").key());
-    net.crash(owners[0]);
-    let ask_all = |net: &mut Net, round: u8| {
-        let mut asked = Vec::new();
-        for (number, &host) in (3 * round..).zip(&owners[1..]) {
-            let creation = lease_of(net, host, number);
-            asked.push((host, creation.key, net.ask(host, creation)));
-        }
-        asked
-    };
-    net.run_ms(100);
-    let began = net.now;
-    for (host, _, ticket) in ask_all(&mut net, 0) {
-        assert_eq!(net.outcome(host, ticket), CommitOutcome::Unknown);
-    }
-    assert!((STALLED_MS..STALLED_MS + 2 * TICK_MS).contains(&net.now.since(began)));
-    for round in 1..4 {
-        let asked = ask_all(&mut net, round);
-        let begun = begun_sessions(&mut net, &asked);
-        assert_eq!(begun.len(), 1, "round {round}");
-        net.log_out(owners[1], begun[0], Ack::One);
-        net.run_ms(100);
-    }
 }
 
 /// Tests rule tombstone-until-expiry (T6).

@@ -57,7 +57,7 @@ fn no_session_begins_that_exceeds_an_owners_limit() {
 }
 
 /// Tests rule memory-pressure (M1): a full node takes the longest expiry that the Redis port writes,
-/// which has two times and the mark of a provisional one. It takes no other data under that name.
+/// which has two times and a mark of release 0.3.9. It takes no other data under that name.
 #[test]
 fn a_full_node_takes_an_expiry_and_nothing_longer() {
     let mut net = Net::synced_with(2, |options| small(options, 4_000));
@@ -226,7 +226,7 @@ fn a_short_lived_tombstone_outlasts_idle_copies() {
 fn bound_record_kept_ms() {
     let mut net = Net::synced_with(2, |options| options.bytes_max = 40_000);
     fill_with_tombstones(&mut net);
-    // A script writes this time when it removes a provisional expiry.
+    // `PERSIST` writes this time.
     let never = Edit::SetRegister(name(EXPIRES_AT), u64::MAX.to_be_bytes().to_vec().into());
     for (key, edits) in [(key(0), Vec::new()), (key(1_000), vec![never])] {
         let creation = net.creation_with(1, key, edits, |header| {

@@ -69,6 +69,7 @@ pub(crate) struct Host {
     pub(crate) opened: BTreeMap<Ticket, OpenOutcome>,
     pub(crate) committed: BTreeMap<Ticket, CommitOutcome>,
     pub(crate) ranges: BTreeMap<Ticket, Option<RangePage>>,
+    pub(crate) locked: BTreeMap<Ticket, bool>,
     pub(crate) violations: Vec<(Incarnation, Violation)>,
     /// Epochs of the layouts in which its process has reported to be synced.
     pub(crate) synced: Vec<u64>,
@@ -168,6 +169,7 @@ impl Net {
             opened: BTreeMap::new(),
             committed: BTreeMap::new(),
             ranges: BTreeMap::new(),
+            locked: BTreeMap::new(),
             violations: Vec::new(),
             synced: Vec::new(),
             behind: Vec::new(),
@@ -438,6 +440,10 @@ impl Net {
                 }
                 Event::RangeRead(ticket, page) => {
                     let earlier = target.ranges.insert(ticket, page);
+                    assert_eq!(earlier, None, "{ticket:?} is answered once");
+                }
+                Event::Locked(ticket, is_granted) => {
+                    let earlier = target.locked.insert(ticket, is_granted);
                     assert_eq!(earlier, None, "{ticket:?} is answered once");
                 }
                 Event::Session(event) => target.session_events.push(event),

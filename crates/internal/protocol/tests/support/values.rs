@@ -193,6 +193,20 @@ fn live_messages() -> Vec<(String, Message)> {
         let message = Message::Forwarded { request: 9, outcome: Some(outcome) };
         messages.push((format!("forwarded-{label}"), message));
     }
+    let lock =
+        protocol::LockRequest { key, number: 9, decider: Incarnation(2), stops_writes: true };
+    messages.extend([
+        ("v8-lock".into(), Message::Lock(lock)),
+        ("v8-locked".into(), Message::Locked(lock)),
+        ("v8-unlock".into(), Message::Unlock(lock)),
+    ]);
+    let (header, context) = (Some(header()), VersionVector::new());
+    let begin = protocol::GroupedWrite { key, header, end: None, context, edits: edits() };
+    let end =
+        protocol::GroupedWrite { header: None, end: Some(EndReason::Logout), ..begin.clone() };
+    let commit = commit(Lifecycle::Group(vec![begin, end]), Ack::All);
+    let group = Message::Forward { request: 9, deadline: NOW.plus(1_000), commit };
+    messages.push(("v8-forward-group".into(), group));
     messages
 }
 
@@ -339,5 +353,8 @@ pub(crate) const fn kind(message: &Message) -> usize {
         Message::FetchedRange { .. } => 16,
         Message::Confirm { .. } => 17,
         Message::Confirmed { .. } => 18,
+        Message::Lock(_) => 19,
+        Message::Locked(_) => 20,
+        Message::Unlock(_) => 21,
     }
 }

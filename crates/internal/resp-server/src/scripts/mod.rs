@@ -1,5 +1,5 @@
 //! Runs Lua scripts. Scripts that share a key run one at a time in the whole cluster. Their
-//! commands are the usual ones, so each takes effect at once.
+//! commands are the usual ones, and their writes are stored when the script ends.
 //!
 //! ```text
 //! texts        the scripts that `EVALSHA` can name
@@ -27,7 +27,7 @@ mod workers;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use keyspace::{Key, Turns};
+use keyspace::{Batch, Key};
 use replica::Replica;
 use replica::keyspace::Keyspace;
 use resp::Script;
@@ -102,8 +102,8 @@ pub(crate) fn run<'a>(
         // One time for the turns and the thread. A client that has given up sends the script again.
         let until = Instant::now() + shared.replica.config().resp().wait_max;
         let named: Vec<Key<'_>> = script.keys.iter().map(|name| Key { database, name }).collect();
-        let turns = keys.take_turns(&named).await?;
-        interpret(shared, keys, database, script, turns, until).await
+        let batch = keys.begin_batch(&named).await?;
+        interpret(shared, database, script, batch, until).await
     }
     .boxed()
 }
@@ -120,22 +120,33 @@ pub(crate) async fn load(shared: &Shared, text: Bytes) -> Outcome {
 
 async fn interpret(
     shared: &Shared,
-    keys: &Keyspace,
     database: u8,
     mut script: Script,
-    turns: Turns<Replica>,
+    batch: Batch<Replica>,
     until: Instant,
 ) -> Outcome {
     let Scripts { texts, workers } = &shared.scripts;
-    let text = match script.text.take() {
-        Some(text) => {
-            texts.remember(&script.digest, &text);
-            text
-        }
-        None => texts.find(&shared.keyspace, &script.digest).await?.ok_or(ScriptError::Unknown)?,
+    let prepare = async {
+        let text = match script.text.take() {
+            Some(text) => {
+                texts.remember(&script.digest, &text);
+                text
+            }
+            None => {
+                texts.find(&shared.keyspace, &script.digest).await?.ok_or(ScriptError::Unknown)?
+            }
+        };
+        Ok((text, workers.take(until.saturating_duration_since(Instant::now())).await?))
     };
-    let worker = workers.take(until.saturating_duration_since(Instant::now())).await?;
-    let mut commands = Commands::new(shared, keys.begin_script(turns), database);
+    let (text, worker) = match prepare.await {
+        Ok(prepared) => prepared,
+        Err(refusal) => {
+            // It has not begun, so the transaction around it goes on.
+            batch.finish(false).await;
+            return Err(refusal);
+        }
+    };
+    let mut commands = Commands::new(shared, batch, database);
     let outcome = serve_commands(worker, Task::Run(text, script), &mut commands).await;
     commands.finish(outcome).await
 }

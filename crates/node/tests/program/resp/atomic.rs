@@ -222,13 +222,16 @@ fn a_script_that_the_port_cuts_short_leaves_no_new_key_without_an_expiry() {
         );
         let reply = eval(client, &script, "1 attempts");
         assert!(reply.is_error(error), "{failure}: {reply}");
-        expect(client, &[("EXISTS attempts", "0"), ("TTL total", "-1")]);
+        // Only the end of a script shows that memory is full. Its other keys are then stored whole.
+        assert_ne!(client.run("TTL attempts").unwrap(), Reply::Integer(-1), "{failure}");
+        let count = if error == "OOM" { "1" } else { "0" };
+        expect(client, &[("DEL attempts", count), ("TTL total", "-1")]);
     }
     // Redis keeps the writes of a script that fails by its own fault.
     assert!(
         eval(client, "redis.call('INCR', KEYS[1]) error('mine')", "1 attempts").is_error("ERR")
     );
-    expect(client, &[("TTL attempts", "-1"), ("GET total", "4")]);
+    expect(client, &[("TTL attempts", "-1"), ("GET total", "1")]);
 }
 
 #[test]
@@ -241,13 +244,14 @@ fn a_transaction_whose_set_is_refused_leaves_no_counter_without_an_expiry() {
         let count = send(client, &commands, key, 0);
         let reply = last_reply(client, count);
         assert!(reply.starts_with("[-OOM"), "{reply}");
-        expect(client, &[(&format!("EXPIRETIME {key}"), "4000000000")]);
+        expect(client, &[(&format!("EXPIRETIME {key}"), "-2")]);
     }
 }
 
 #[test]
 fn without_its_turn_a_command_or_transaction_runs_only_if_it_deletes() {
-    const HOLD: &str = "redis.call('SET', 'holding', 1)
+    // Others see at once only the `SETNX` of a key that the script has not declared.
+    const HOLD: &str = "redis.call('SETNX', 'holding', 1)
         local digits = ('1'):rep(2e6)
         for _ = 1, 900 do
             if redis.call('EXISTS', 'done') == 1 then return 1 end
@@ -278,10 +282,8 @@ fn without_its_turn_a_command_or_transaction_runs_only_if_it_deletes() {
     let replies = wait_for("the script outlasts the commands", attempt).unwrap();
     assert_eq!(replies[0].matches("-LOADING the key is busy").count(), 2, "{replies:?}");
     assert!(replies[1].starts_with("[-LOADING") && replies[1].contains("-TRYAGAIN"), "{replies:?}");
-    assert!(
-        replies[2..4].iter().all(|it| it.starts_with("-LOADING the key is busy")),
-        "{replies:?}"
-    );
+    assert_eq!(replies[2], "1");
+    assert!(replies[3].starts_with("-LOADING the key is busy"), "{replies:?}");
     assert!(replies[4].starts_with("-TRYAGAIN"), "{replies:?}");
     expect(&mut client, &[("MGET code window other", "[nil 1 nil]")]);
 }
@@ -290,15 +292,39 @@ fn without_its_turn_a_command_or_transaction_runs_only_if_it_deletes() {
 #[ignore = "long; `cargo x ci test` runs it"]
 fn a_crash_in_a_script_leaves_no_key_without_an_expiry() {
     const SLOW: &str = "redis.call('INCR', KEYS[1]) redis.call('SETNX', KEYS[2], 1)
-        for _ = 1, 990 do redis.call('INCR', 'steps') end
+        redis.call('SETNX', 'begun', 1) for _ = 1, 990 do redis.call('INCR', 'steps') end
         for _, key in ipairs(KEYS) do redis.call('EXPIRE', key, 900) end";
     let mut nodes = start_all(&mut cluster_commands(2, MODES[0], &[]));
     let [mut doomed, mut survivor] = [0, 1].map(|node| nodes[node].client());
     doomed.send(["EVAL", SLOW, "2", "attempts", "lock"]).unwrap();
-    wait_until("it has begun", || survivor.run("GET steps").unwrap() != Reply::Null).unwrap();
+    wait_until("it has begun", || survivor.run("GET begun").unwrap() != Reply::Null).unwrap();
     nodes[0].process.kill().unwrap();
     for name in ["attempts", "lock"] {
         let reply = survivor.run(&format!("TTL {name}")).unwrap();
         assert_ne!(reply, Reply::Integer(-1), "{name} has no expiry");
+    }
+}
+
+/// The replies of a transaction wait until its writes are stored, and must not hold up its commands.
+#[test]
+fn a_transaction_ends_although_it_overflows_the_pipeline_or_has_commands_that_run_alone() {
+    let node = Node::alone(&[("REPLICA__RESP__FLUSHDB", "false")]);
+    let client = &mut node.client();
+    client.call(["SET", "large", &"x".repeat(1 << 20)]).unwrap();
+    let deletions = "DEL a; DEL b; DEL c; DEL d; DEL e; DEL f; DEL g; DEL h";
+    for (number, between) in [
+        "PING; SELECT 0; MGET a b; PUBLISH news 1; DBSIZE; INFO".to_owned(),
+        format!("FLUSHDB; {deletions}"),
+        ["GET @"; 3_000].join("; "),
+        ["GET large"; 20].join("; "),
+    ]
+    .iter()
+    .enumerate()
+    {
+        let key = format!("count:{number}");
+        let count = send(client, &format!("MULTI; INCR @; {between}; INCR @; EXEC"), &key, 0);
+        let reply = last_reply(client, count);
+        assert!(reply.starts_with("[1 ") && reply.ends_with(" 2]"), "case {number}");
+        expect(client, &[(&format!("GET {key}"), "2")]);
     }
 }

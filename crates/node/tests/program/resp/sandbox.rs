@@ -138,9 +138,9 @@ fn few_instructions_on_large_strings_are_stopped_by_their_time() {
 fn time_that_the_node_does_not_get_does_not_count_against_a_script() {
     let node = Node::alone(&[]);
     let [mut busy, mut other] = [(); 2].map(|()| node.client());
-    // A new key without an expiry would not outlast the pause.
-    let script = "redis.call('SET', 'state', 'busy', 'EX', 3600)
-        while redis.call('GET', 'state') == 'busy' do
+    // Others see at once only the `SETNX` of a key that the script has not declared.
+    let script = "redis.call('SETNX', 'state', 'busy')
+        while redis.call('EXISTS', 'over') == 0 do
             local text = ('1'):rep(1e6) for _ = 1, 20 do tonumber(text) end
         end
         return 'done'";
@@ -149,7 +149,7 @@ fn time_that_the_node_does_not_get_does_not_count_against_a_script() {
     node.process.pause().unwrap();
     run_for(Duration::from_millis(2_100));
     node.process.signal(Signal::CONT).unwrap();
-    expect(&mut other, &[("SET state over", "OK")]);
+    expect(&mut other, &[("SET over 1", "OK")]);
     assert_eq!(busy.read().unwrap(), Reply::bulk("done"));
 }
 
@@ -158,17 +158,16 @@ fn time_that_the_node_does_not_get_does_not_count_against_a_script() {
 fn other_clients_go_on_while_a_script_computes() {
     let node = Node::alone(&[]);
     let [mut busy, mut other] = [(); 2].map(|()| node.client());
-    // It sends no command between its two writes, so nothing but another thread lets others run.
-    let script = "redis.call('SET', 'state', 'busy') for _ = 1, 4e6 do end
-        return redis.call('GETSET', 'state', 'done')";
+    // It sends no command meanwhile, so nothing but another thread lets others run.
+    let script = "redis.call('SETNX', 'begun', 1) for _ = 1, 4e6 do end
+        return redis.call('EXISTS', 'served')";
     let overlaps = || {
-        expect(&mut other, &[("SET state new", "OK")]);
+        other.run("DEL begun served").unwrap();
         busy.send(["EVAL", script, "0"]).unwrap();
-        wait_until("it has begun", || other.run("GET state").unwrap() != Reply::bulk("new"))
-            .unwrap();
+        wait_until("it has begun", || other.run("GET begun").unwrap() != Reply::Null).unwrap();
         assert_eq!(eval(&mut other, "return 1", "1 other"), Reply::Integer(1));
-        expect(&mut other, &[("SET state served", "OK")]);
-        busy.read().unwrap() == Reply::bulk("served")
+        expect(&mut other, &[("SET served 1", "OK")]);
+        busy.read().unwrap() == Reply::Integer(1)
     };
     wait_until("another client is served meanwhile", overlaps).unwrap();
 }
@@ -180,7 +179,7 @@ fn more_scripts_than_threads_wait_for_one() {
     let mut client = node.client();
     let mut keys = 0..;
     let mut left = SCRIPTS;
-    // On a slow machine, the turn of a key can expire while its script waits.
+    // On a slow machine, a script can wait too long for the turn of its key.
     let run_the_rest = || {
         let sent = Instant::now();
         for key in keys.by_ref().take(left) {

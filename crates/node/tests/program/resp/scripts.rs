@@ -174,7 +174,7 @@ fn only_the_holder_of_a_lock_releases_it() {
 #[test]
 fn a_lock_that_changes_hands_during_its_release_stays() {
     const SLOW_UNLOCK: &str = "redis.call('GET', 'lock')
-        redis.call('PUBLISH', 'checked', '')
+        redis.call('SETNX', 'checked', 1)
         for _ = 1, 900 do
             if redis.call('EXISTS', 'lock:taken') == 1 then
                 return redis.call(unpack(ARGV))
@@ -182,22 +182,22 @@ fn a_lock_that_changes_hands_during_its_release_stays() {
             for _ = 1, 4000 do end
         end";
     let node = Node::alone(&[]);
-    let [mut holder, mut next, mut listener] = [(); 3].map(|()| node.client());
-    expect(&mut listener, &[("SUBSCRIBE checked", "[subscribe checked 1]")]);
+    let [mut holder, mut next] = [(); 2].map(|()| node.client());
     for change in [&["DEL", "lock"][..], &["PEXPIRE", "lock", "1"]] {
         // The script answers null if it has given up before the lock changed hands.
         let race = || {
             expect(&mut next, &[("SET lock ada", "OK")]);
-            next.run("DEL lock:taken").unwrap();
+            next.run("DEL lock:taken checked").unwrap();
             holder.send(["EVAL", SLOW_UNLOCK, "0"].iter().chain(change)).unwrap();
-            listener.read().unwrap();
+            wait_until("the check", || next.run("GET checked").unwrap() != Reply::Null).unwrap();
             expect(&mut next, &[("PEXPIRE lock 1", "1")]);
             let is_taken = || next.run("SET lock bob NX").unwrap() == Reply::ok();
             wait_until("the lock has expired", is_taken).unwrap();
             expect(&mut next, &[("SET lock:taken 1", "OK")]);
             Some(holder.read().unwrap()).filter(|reply| *reply != Reply::Null)
         };
-        assert_eq!(wait_for("the lock changes hands in time", race).unwrap(), Reply::Integer(0));
+        // The script has changed the lock that it had checked.
+        assert_eq!(wait_for("the lock changes hands in time", race).unwrap(), Reply::Integer(1));
         expect(&mut next, &[("GET lock", "bob"), ("TTL lock", "-1")]);
     }
 }

@@ -37,6 +37,7 @@ impl IfWithdrawn {
             Lifecycle::End(_)
             | Lifecycle::EndAll(_)
             | Lifecycle::List
+            | Lifecycle::Group(_)
             | Lifecycle::Keep
             | Lifecycle::Create(_)
             | Lifecycle::Replace(..) => Self::Refuse,

@@ -26,7 +26,8 @@ pub(super) fn mark_origin(commit: &mut Commit) {
         | Lifecycle::Keep
         | Lifecycle::Create(_)
         | Lifecycle::Replace(..)
-        | Lifecycle::List => None,
+        | Lifecycle::List
+        | Lifecycle::Group(_) => None,
     };
     if let Some(origin) = origin {
         // The owner looks for it in the first edit. Another one may name a device.

@@ -1,14 +1,36 @@
-//! What the keyspace needs beyond single sessions: ranges, and messages to all members.
+//! What the keyspace needs beyond single sessions: ranges, locks, and messages to all members.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use keyspace::{MESSAGES_WAITING_MAX, Message};
 use protocol::wire::{Frame, Publication};
-use protocol::{CopyUse, Event, KeyRange, OwnCopies, RangePage, ReasonToAsk};
-use session::{Incarnation, SessionKey, Time};
+use protocol::{CopyUse, Event, KeyRange, LockState, OwnCopies, RangePage, ReasonToAsk, Ticket};
+use session::{SessionKey, Time, Timestamp};
 use tokio::sync::broadcast;
 
-use super::{Driver, millis};
-use crate::limits::OPEN_TIMEOUT;
+use super::{Driver, IfWithdrawn, millis, shard_of};
+use crate::limits::{COMMIT_TIMEOUT, OPEN_TIMEOUT};
+
+/// The lock of a key. Dropping it ends the lock.
+pub(crate) struct Lock {
+    driver: Arc<Driver>,
+    shard: usize,
+    ticket: Ticket,
+}
+
+impl keyspace::Lock for Lock {
+    fn state(&self) -> LockState {
+        let shard = self.driver.shards[self.shard].lock();
+        shard.node.lock_state(self.ticket, self.driver.clock.now())
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.driver.call_shard(self.shard, |node, now| node.unlock(self.ticket, now));
+    }
+}
 
 impl Driver {
     /// Calls `read` under the lock of a shard. See [`protocol::Node::own_copies`].
@@ -27,31 +49,31 @@ impl Driver {
         result.unwrap_or(Err(ReasonToAsk::NotOwner))
     }
 
-    pub(crate) fn is_own_process(&self, process: Incarnation) -> bool {
-        self.peers.own_incarnation(&self.peers.cluster().view) == Some(process)
-    }
-
-    /// Probes a process. True if it is no peer, or has left a probe unanswered.
-    pub(crate) fn misses_probe(&self, process: Incarnation) -> bool {
-        let round_trip = self.peers.name_of(process).and_then(|it| self.endpoint.round_trip(&it));
-        let mut is_silent = false;
-        self.with_cluster(|_, now| {
-            is_silent =
-                self.standing().liveness.misses_probe(process, round_trip.map_or(0, millis), now);
-        });
-        is_silent
-    }
-
-    /// Probes all other members. True if one of them has no process, or misses its probe.
-    pub(crate) fn has_silent_member(&self) -> bool {
-        let members =
-            Vec::from_iter(self.peers.cluster().view.members.iter().map(|it| it.incarnation));
-        let mut is_any_silent = false;
-        for process in members {
-            is_any_silent |=
-                process.is_none_or(|it| !self.is_own_process(it) && self.misses_probe(it));
+    /// Waits for the lock of a key, for as long as the caller does. `None` if this node does not serve.
+    pub(crate) async fn lock(
+        self: &Arc<Self>,
+        key: SessionKey,
+        stops_writes: bool,
+    ) -> Option<Lock> {
+        loop {
+            // Dropping it ends the wait too.
+            let mut lock = None;
+            let ask = |_| {
+                self.ask_to_write(key, IfWithdrawn::Refuse, |node, ticket, now| {
+                    lock = Some(Lock { driver: self.clone(), shard: shard_of(key), ticket });
+                    node.lock(ticket, key, stops_writes, now);
+                })
+            };
+            let answer = self.ask_when_serving(COMMIT_TIMEOUT, ask).await.answer().await?;
+            if matches!(answer, Event::Locked(_, true)) {
+                return lock;
+            }
         }
-        is_any_silent
+    }
+
+    /// The stamp for the header of a new session.
+    pub(crate) fn next_timestamp(&self, key: SessionKey) -> Timestamp {
+        self.shards[shard_of(key)].lock().node.next_timestamp(self.clock.now())
     }
 
     /// Waits while this process starts; false if it has not become a member in time.

@@ -22,6 +22,7 @@ impl Driver {
         let announced = hello.incarnation;
         self.with_cluster(|cluster, now| {
             let name = member_name(peer);
+            self.call_all(|node, _| node.handle_wire_version(&name, hello.version));
             let incarnation = if self.peers.is_fixed() {
                 if cluster.view.started(&name, announced) {
                     let view = &cluster.view;

@@ -324,7 +324,11 @@ impl Driver {
                 }
             }
             // `drain` passes answers to their requests. `handle_view` already knows of a removal.
-            Event::Opened(..) | Event::Committed(..) | Event::RangeRead(..) | Event::Removed => {}
+            Event::Opened(..)
+            | Event::Committed(..)
+            | Event::RangeRead(..)
+            | Event::Locked(..)
+            | Event::Removed => {}
         }
     }
 }

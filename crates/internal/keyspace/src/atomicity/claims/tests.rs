@@ -4,14 +4,13 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
-use super::IfSilent;
-use crate::host::sessions::KeyHash;
-use crate::limits::{INTENT_MS, MEMBERS_QUEUED_MAX};
-use crate::test_host::{Keyspace, TestHost};
+use crate::atomicity::turns::{Turn, TurnNeeds};
+use crate::test_host::{Keyspace, TestHost, command};
 use crate::{Condition, ExpireIf, Expiry, Key, KeyspaceError, ScoreIf};
 
 const KEY: Key<'static> = Key { database: 0, name: b"key" };
@@ -20,14 +19,20 @@ const HOUR: Expiry = Expiry::InMs(3_600_000);
 /// The keys of a client, and those of another node.
 fn two_nodes() -> (Keyspace, Keyspace) {
     let host = TestHost::new();
-    (host.keyspace().for_clients(), host.keyspace())
+    (command(&host.keyspace()), host.keyspace())
+}
+
+/// The turn of a command that does not stop plain writes.
+async fn hold(keys: &Keyspace) -> Turn<TestHost> {
+    let until = Instant::now() + TestHost::WAIT_MAX;
+    command(keys).take_turn(KEY, TurnNeeds::default(), until).await.unwrap()
 }
 
 /// A command that took a turn would not be ready at its first poll.
 #[tokio::test]
 async fn plain_writes_and_commands_that_have_lost_need_no_turn() {
     let (client, other) = two_nodes();
-    let _turns = other.take_turns(&[KEY]).await.unwrap();
+    let _turns = hold(&other).await;
     let commands = async {
         assert_eq!(client.delete(KEY).await, Ok(false));
         assert_eq!(client.get_and_delete(KEY).await, Ok(None));
@@ -51,33 +56,21 @@ async fn plain_writes_and_commands_that_have_lost_need_no_turn() {
 }
 
 #[tokio::test]
-async fn a_command_that_loses_while_it_waits_answers_without_the_turn() {
+async fn a_command_that_loses_while_it_waits_finds_nothing() {
     let (client, other) = two_nodes();
     other.set(KEY, b"code", HOUR, Condition::Always).await.unwrap();
-    let _turns = other.take_turns(&[KEY]).await.unwrap();
-    let client = client.for_command(Instant::now(), true);
+    let turn = hold(&other).await;
     let mut late = pin!(client.get_and_delete(KEY));
     assert_eq!(late.as_mut().now_or_never(), None);
     assert_eq!(other.get_and_delete(KEY).await, Ok(Some(b"code".to_vec())));
+    drop(turn);
     assert_eq!(late.await, Ok(None));
-    assert!(!client.has_missed_turn());
-}
-
-#[tokio::test]
-async fn a_command_does_not_fetch_its_key_while_it_waits() {
-    let mut host = TestHost::new();
-    host.has_copies = false;
-    let client = host.keyspace().for_clients();
-    let _turns = client.take_turns(&[KEY]).await.unwrap();
-    *host.fetches.lock() = 0;
-    assert_eq!(client.add_members(KEY, &[b"id"]).await, Err(KeyspaceError::NotReady));
-    assert_eq!(*host.fetches.lock(), 1);
 }
 
 #[tokio::test]
 async fn without_its_turn_a_deletion_still_deletes_but_gives_no_value_away() {
     let (client, other) = two_nodes();
-    let _turns = other.take_turns(&[KEY]).await.unwrap();
+    let _turns = hold(&other).await;
     other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
     let mut logout = pin!(client.delete(KEY));
     assert_eq!(logout.as_mut().now_or_never(), None);
@@ -89,49 +82,88 @@ async fn without_its_turn_a_deletion_still_deletes_but_gives_no_value_away() {
     assert_eq!(other.get(KEY).await, Ok(None));
 }
 
-// Tests rule intent-hides-steps (Q8).
+// Tests rule lock-stops-writes (Q4).
 #[tokio::test]
-async fn reads_and_plain_writes_wait_for_a_script_unless_a_member_is_silent() {
-    for (has_copies, is_silent) in [(true, false), (false, false), (true, true), (false, true)] {
+async fn plain_writes_wait_for_a_script_and_reads_do_not() {
+    for has_copies in [true, false] {
         let mut host = TestHost::new();
-        let other = host.keyspace().for_command(Instant::now(), true);
+        let other = host.keyspace();
         host.has_copies = has_copies;
-        host.has_silent_member = is_silent;
-        let client = host.keyspace().for_clients();
+        let client = command(&host.keyspace());
         other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
-        let script = other.begin_script(other.take_turns(&[KEY]).await.unwrap());
-        assert_eq!(client.get_local(KEY, |_| ()), None);
-        let refusal = (!is_silent).then_some(KeyspaceError::NotReady);
-        assert_eq!(client.get(KEY).await.err(), refusal);
-        assert_eq!(client.set(KEY, b"bob", HOUR, Condition::Always).await.err(), refusal);
-        script.finish().await.unwrap();
-        host.until_swept(|node| node.store().sessions() == 1).await;
-        assert!(client.get(KEY).now_or_never().is_some_and(|value| value.is_ok()));
-        assert!(other.inner.intents.lock().is_empty());
+        let script = command(&other).begin_batch(&[KEY]).await.unwrap();
+        script.keys().delete(KEY).await.unwrap();
+        assert_eq!(client.get(KEY).now_or_never(), Some(Ok(Some(b"ada".to_vec()))));
+        let lock = client.set(KEY, b"bob", HOUR, Condition::IfAbsent);
+        assert_eq!(lock.now_or_never(), Some(Ok(false)));
+        let refused = client.set(KEY, b"bob", HOUR, Condition::Always).await;
+        assert_eq!(refused, Err(KeyspaceError::NotReady));
+        assert!(client.has_missed_turn());
     }
 }
 
-// Tests rule intent-stops-writes (Q9).
+// Tests rule lock-stops-writes (Q4).
 #[tokio::test]
-async fn a_plain_write_waits_for_an_intent_that_follows_its_read() {
+async fn a_plain_write_waits_for_a_lock_that_follows_its_read() {
     for exists in [false, true] {
         let mut host = TestHost::new();
-        let other = host.keyspace().for_clients().for_command(Instant::now(), true);
+        let other = host.keyspace();
         host.has_copies = false;
-        let client = host.keyspace().for_clients();
+        let client = command(&host.keyspace());
         if exists {
             other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
         }
         let held_back = host.fetched_pages.lock().await;
         let mut late = pin!(client.set(KEY, b"bob", HOUR, Condition::Always));
         assert_eq!(late.as_mut().now_or_never(), None);
-        let mut exchange = other.claim(KEY, IfSilent::Wait).with_intent();
-        while exchange.waits_if(true).await.unwrap() {}
+        let _script = command(&other).begin_batch(&[KEY]).await.unwrap();
         drop(held_back);
         assert_eq!(late.await, Err(KeyspaceError::NotReady));
-        // A read does not wait for a single command.
-        assert_eq!(client.get(KEY).await, Ok(exists.then(|| b"ada".to_vec())));
     }
+}
+
+// Tests rule lock-stops-writes (Q4).
+#[tokio::test]
+async fn neither_a_write_nor_the_sweep_ends_a_key_that_a_script_prolongs() {
+    let host = TestHost::new();
+    let [keys, other] = [host.keyspace(), host.keyspace()];
+    keys.set(KEY, b"ada", Expiry::InMs(10), Condition::Always).await.unwrap();
+    let script = command(&keys).begin_batch(&[KEY]).await.unwrap();
+    host.advance_clock(Duration::from_secs(1));
+    let rival = command(&other).set(KEY, b"bob", HOUR, Condition::IfAbsent).await;
+    assert_eq!(rival, Err(KeyspaceError::NotReady));
+    assert_eq!(other.clean(KEY).await, Err(KeyspaceError::NotReady));
+    assert_eq!(script.keys().expire(KEY, HOUR, ExpireIf::default()).await, Ok(true));
+    script.finish(true).await;
+    assert_eq!(other.get(KEY).await, Ok(Some(b"ada".to_vec())));
+}
+
+#[tokio::test]
+async fn a_counter_that_expires_while_an_addition_waits_does_not_return_without_its_expiry() {
+    let host = TestHost::new();
+    let [keys, other] = [host.keyspace(), host.keyspace()];
+    keys.set(KEY, b"5", Expiry::InMs(10), Condition::Always).await.unwrap();
+    let turn = hold(&other).await;
+    let client = command(&keys);
+    let mut late = pin!(client.add_integer(KEY, None, 1));
+    assert_eq!(late.as_mut().now_or_never(), None);
+    host.advance_clock(Duration::from_millis(20));
+    drop(turn);
+    assert_eq!(late.await, Ok(6));
+    assert_eq!(keys.get(KEY).await, Ok(None));
+}
+
+#[tokio::test]
+async fn an_addition_whose_turn_comes_after_wait_max_is_not_made() {
+    let (client, other) = two_nodes();
+    let turn = hold(&other).await;
+    let mut late = pin!(client.add_integer(KEY, None, 1));
+    assert_eq!(late.as_mut().now_or_never(), None);
+    drop(turn);
+    tokio::time::sleep(2 * TestHost::WAIT_MAX).await;
+    assert_eq!(late.await, Err(KeyspaceError::NotReady));
+    assert!(client.has_missed_turn());
+    assert_eq!(other.get(KEY).await, Ok(None));
 }
 
 #[tokio::test]
@@ -139,7 +171,7 @@ async fn a_write_that_loses_its_record_answers_only_after_the_deletion() {
     let mut host = TestHost::new();
     let other = host.keyspace();
     host.has_copies = false;
-    let client = host.keyspace().for_clients();
+    let client = command(&host.keyspace());
     for is_deletion_over in [true, false] {
         other.set(KEY, b"ada", HOUR, Condition::Always).await.unwrap();
         let held_back = host.fetched_pages.lock().await;
@@ -150,54 +182,16 @@ async fn a_write_that_loses_its_record_answers_only_after_the_deletion() {
         if is_deletion_over {
             assert_eq!(late.await, Ok(false));
         } else {
-            let _turns = other.take_turns(&[KEY]).await.unwrap();
+            let _turns = hold(&other).await;
             assert_eq!(late.await, Err(KeyspaceError::NotReady));
         }
     }
 }
 
 #[tokio::test]
-async fn bound_intent_ms() {
-    let host = TestHost::new();
-    let script = host.keyspace().for_command(Instant::now(), true);
-    let _turns = script.take_turns(&[KEY]).await.unwrap();
-    assert!(script.entry(KEY).await.unwrap().intent.is_some());
-    assert_eq!(script.scan(0, 0, 1).await.unwrap().keys, []);
-    host.advance_clock(std::time::Duration::from_millis(INTENT_MS));
-    let is_gone = || {
-        host.with_node(|node, now| {
-            node.handle_tick(now);
-            node.store().sessions_in(KeyHash::of(KEY).record_ids()).next().is_none()
-        })
-    };
-    assert!((0..1_000).any(|_| {
-        host.advance_clock(std::time::Duration::from_secs(1));
-        is_gone()
-    }));
-}
-
-#[tokio::test]
-async fn bound_members_queued_max() {
-    let queued = Instant::now() - MEMBERS_QUEUED_MAX;
-    // In the future, so that a slow test does not age the command.
-    let fresh = Instant::now() + 1_000 * MEMBERS_QUEUED_MAX;
-    for (has_copies, may_defer, arrived, takes_turn) in [
-        (true, false, queued, true),
-        (false, true, queued, true),
-        (false, false, fresh, true),
-        (false, false, queued, false),
-    ] {
-        let mut host = TestHost::new();
-        host.has_copies = has_copies;
-        let command = host.keyspace().for_clients().for_command(arrived, may_defer);
-        assert_eq!(command.claim_members(KEY).is_pending(), takes_turn);
-    }
-}
-
-#[tokio::test]
 async fn without_its_turn_an_exchange_does_not_run() {
     let (client, other) = two_nodes();
-    let turns = other.take_turns(&[KEY]).await.unwrap();
+    let turns = hold(&other).await;
     let refused = client.get_and_set(KEY, b"bob", HOUR, Condition::Always).await;
     assert_eq!(refused.err(), Some(KeyspaceError::NotReady));
     drop(turns);
@@ -221,20 +215,6 @@ async fn a_full_node_grants_turns_and_sets_expiries() {
     for expiry in [HOUR, Expiry::InMs(60_000)] {
         assert_eq!(here.expire(KEY, expiry, ExpireIf::default()).await, Ok(true));
     }
-    let _turns = here.take_turns(&[KEY]).await.unwrap();
-    assert_eq!(there.take_turns(&[KEY]).await.err(), Some(KeyspaceError::NotReady));
-}
-
-// Tests rule memory-pressure (M1).
-#[tokio::test]
-async fn leases_exceed_the_memory_limit_only_by_their_reserve() {
-    const BYTES_MAX: usize = 100_000;
-    let host = TestHost::with_memory(BYTES_MAX, false);
-    let keys = host.keyspace();
-    let mut held = Vec::new();
-    for number in 0..1_000_u32 {
-        held.push(keys.take_turns(&[Key { database: 0, name: &number.to_be_bytes() }]).await);
-    }
-    let percent = host.with_node(|node, _| node.store().bytes()) * 100 / BYTES_MAX;
-    assert!((101..=protocol::limits::LEASES_UP_TO_PERCENT).contains(&percent), "{percent} %");
+    let _turn = hold(&here).await;
+    assert_eq!(command(&there).begin_batch(&[KEY]).await.err(), Some(KeyspaceError::NotReady));
 }

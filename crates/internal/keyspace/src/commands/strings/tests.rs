@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::ExpireIf;
-use crate::limits::{FRESH_MS, MARKER_SPREADS_MS};
+use crate::limits::{FRESH_MS, WRITE_SPREADS_MS};
 use crate::test_host::{Keyspace, TestHost};
 
 const KEY: Key<'_> = Key { database: 0, name: b"session:1" };
@@ -131,15 +131,15 @@ async fn a_node_that_has_withdrawn_fails_each_read_at_once() {
 
 /// A dropped write waits until the owners have the deletion, but only while that may be on its way.
 #[tokio::test]
-async fn bound_marker_spreads_ms() {
+async fn bound_write_spreads_ms() {
     let host = TestHost::new();
     let keys = Keyspace::start(&host, |_| true).unwrap();
     set(&keys).await;
     assert_eq!(keys.delete(KEY).await, Ok(true));
     let _held_back = host.acknowledgements.lock().await;
-    for (ms, reply) in [(MARKER_SPREADS_MS - 1, None), (1, Some(Ok(true)))] {
+    for (ms, reply) in [(WRITE_SPREADS_MS - 1, None), (1, Some(Ok(true)))] {
         host.advance_clock(Duration::from_millis(ms));
-        let client = keys.for_clients().for_command(Instant::now(), true);
+        let client = keys.for_command(Instant::now());
         assert_eq!(client.set(KEY, b"bob", Expiry::Never, Condition::Always).now_or_never(), reply);
         assert_eq!(keys.get(KEY).await, Ok(None));
     }

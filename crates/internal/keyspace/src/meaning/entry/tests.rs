@@ -31,11 +31,11 @@ fn record(role: Role, created_ms: u64, expiry: Time, content: &[Edit]) -> Record
         created: stamp(created_ms),
         hard_deadline: Time(created_ms + ABSOLUTE_TIMEOUT_MS_MAX),
         idle_ms: ABSOLUTE_TIMEOUT_MS_MAX,
-        user: UserName::new(KeyHash::of(KEY).as_str()).ok(),
+        user: UserName::new(KeyHash::of(KEY).0.as_str()).ok(),
     };
     let id = SessionKey(u128::from(created_ms).to_be_bytes());
     let edits = [&KEY.first_edits(role, expiry), content].concat();
-    written(Record { id, data: Session::new(header), role, snapshot: None }, created_ms + 1, &edits)
+    written(Record { id, data: Session::new(header), role }, created_ms + 1, &edits)
 }
 
 fn string(created_ms: u64, expiry: Time, value: &str) -> Record {

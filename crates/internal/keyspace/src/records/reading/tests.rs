@@ -1,5 +1,4 @@
 //! What a node without a copy makes of records that expire on their way to it.
-// Tests rule silent-holder-loses-lease (Q3).
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +7,6 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use crate::host::sessions::KeyHash;
-use crate::limits::LEASE_MS;
 use crate::test_host::{Keyspace, TestHost};
 use crate::{Condition, ExpireIf, Expiry, Key, Ttl};
 
@@ -25,8 +23,8 @@ fn nodes() -> (TestHost, Keyspace, Keyspace) {
     (host, owner, other)
 }
 
-/// The owner answers the first fetch of `command` before `meanwhile`. The answer takes as long as a
-/// lease lasts.
+/// The owner answers the first fetch of `command` before `meanwhile`. The answer takes longer than
+/// [`SOON`].
 async fn with_slow_fetch<T>(
     host: &TestHost,
     command: impl Future<Output = T>,
@@ -36,21 +34,9 @@ async fn with_slow_fetch<T>(
     let mut command = Box::pin(command);
     assert!(command.as_mut().now_or_never().is_none());
     meanwhile.await;
-    host.advance_clock(Duration::from_millis(LEASE_MS));
+    host.advance_clock(Duration::from_secs(3));
     drop(held_back);
     command.await
-}
-
-#[tokio::test]
-async fn an_addition_with_an_old_copy_keeps_the_member_of_a_script() {
-    let (host, owner, other) = nodes();
-    let script = owner.begin_script(owner.take_turns(&[]).await.unwrap());
-    script.keys().add_members(KEY, &[b"a"]).await.unwrap();
-    let finish = async { script.finish().await.unwrap() };
-    assert_eq!(with_slow_fetch(&host, other.add_members(KEY, &[b"b"]), finish).await, Ok(1));
-    assert_eq!(*host.fetches.lock(), 1);
-    assert_eq!(owner.members(KEY).await.unwrap(), [b"a", b"b"]);
-    assert_eq!(owner.ttl(KEY).await, Ok(Ttl::Never));
 }
 
 #[tokio::test]
