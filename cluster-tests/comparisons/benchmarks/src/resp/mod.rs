@@ -1,7 +1,10 @@
-//! The Redis port beside Redis: reads, replicated writes, and a Flask application.
+//! The Redis port beside Redis: reads, replicated writes, a Flask application, and atomic commands.
+
+mod atomic;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -16,6 +19,7 @@ use processes::node_program::NodeProgram;
 use processes::ports::free_tcp_ports;
 use processes::process::{self, Process};
 use processes::resp::{Reply, RespClient, encode};
+use processes::scenario::Mode;
 use processes::wait::{IsOver, in_background, run_for};
 use serde::Serialize;
 
@@ -47,6 +51,15 @@ pub(crate) struct Settings {
     /// Size of the values of GET and SET
     #[arg(long, default_value_t = 200)]
     value_bytes: usize,
+    /// Measures only the commands that lock their key
+    #[arg(long)]
+    only_atomic: bool,
+    /// The mode in which those commands are measured
+    #[arg(long, default_value = "all-to-all")]
+    mode: Mode,
+    /// Another build of replica-node, such as the last release, on which they are measured too
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
 }
@@ -64,10 +77,17 @@ type Measure<'a> = &'a dyn Fn(usize) -> Result<f64>;
 
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
-    process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
+    if !settings.only_atomic {
+        run_plain(settings, length)?;
+    }
+    settings.output.write_part("resp", "atomic", &atomic::run(settings, length)?)
+}
+
+fn run_plain(settings: &Settings, length: Duration) -> Result<()> {
+    process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let bytes = settings.value_bytes;
-    let (cluster, ports) = start_cluster()?;
+    let (cluster, ports) = start_cluster(&NodeProgram::this()?, Mode::AllToAll, None)?;
     let (_alone, addresses) = start_redis(1)?;
     let alone = addresses[0];
     let (replicated, addresses) = start_redis(NODES)?;
@@ -113,13 +133,17 @@ pub(crate) fn run(settings: &Settings) -> Result<()> {
     report(settings, &results)
 }
 
-/// Three nodes, all-to-all, and the addresses of their ports.
-fn start_cluster() -> Result<(Cluster, Vec<SocketAddr>)> {
+/// Three nodes, and the addresses of their ports. With a `proxy_seed`, their links can be delayed.
+fn start_cluster(
+    program: &NodeProgram,
+    mode: Mode,
+    proxy_seed: Option<u64>,
+) -> Result<(Cluster, Vec<SocketAddr>)> {
     // The harness reads `/status.json`.
     let variables =
-        &[("REPLICA__REPLICATION__MODE", "all-to-all"), ("REPLICA__APP__CONTRACT", "true")];
-    let setup = Setup { variables, ..Setup::default() };
-    let mut cluster = Cluster::prepare(&NodeProgram::this()?, NODES, setup)?;
+        &[("REPLICA__REPLICATION__MODE", mode.name()), ("REPLICA__APP__CONTRACT", "true")];
+    let setup = Setup { variables, proxy_seed, ..Setup::default() };
+    let mut cluster = Cluster::prepare(program, NODES, setup)?;
     let ports = free_tcp_ports(NODES)?;
     for (node, port) in ports.iter().enumerate() {
         cluster.set_variables(node, [("REPLICA__RESP__LISTEN", port.to_string())]);
