@@ -73,7 +73,7 @@ pub(crate) const SCRIPT_INSTRUCTIONS_MAX: u32 = 5_000_000;
 /// The processor time of one script. It stops scripts whose few instructions work on large strings.
 pub(crate) const SCRIPT_COMPUTE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Most commands of one script. Each write waits for the other nodes, and so do the next scripts.
+/// Most commands of one script. The next scripts for its keys wait until it ends.
 pub(crate) const SCRIPT_COMMANDS_MAX: usize = 1_000;
 
 /// The memory of one script: room for a few copies of the largest string.
