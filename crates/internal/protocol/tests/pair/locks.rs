@@ -6,10 +6,13 @@ use protocol::{Ack, Commit, CommitOutcome, LockRequest, LockState, Message, Tick
 use session::reserved::UNLESS_LOCKED;
 use session::{Edit, SessionKey, UserName};
 
+use crate::support::membership::SLOTS;
 use crate::support::{Net, is_deltas, key_of, name, set, user};
 
+/// A name in the shard that the tests run.
 fn cart() -> UserName {
-    user("cart")
+    let mut names = (0..10_000).map(|number| user(&format!("cart{number}")));
+    names.find(|name| name.key().slot().number() < SLOTS).expect("a name in the shard")
 }
 
 /// Nodes that all own the key, in the order in which they decide.
