@@ -125,10 +125,12 @@ impl ReadContext<'_> {
             may_answer && !read.has_answered(holder)
         };
         if doubt.is_none() {
-            // A holder that is silent for so long is about to be suspected.
+            // A holder that is silent for so long is about to be suspected. But a read may have spent
+            // that time in a cut that has just healed.
+            let is_young = now.since(read.started) < SUSPECT_MS;
+            let is_awaited = |holder| is_young || self.cluster.was_just_heard(holder, now);
             return read.has_stale_answer()
-                && now.since(read.started) < SUSPECT_MS
-                && holders.any(is_unanswered);
+                && holders.any(|holder| is_unanswered(holder) && is_awaited(holder));
         }
         // The answers for a user have no sessions to merge, so only a comparison can help.
         doubt == Some(ReasonToAsk::MayWithdraw)

@@ -169,6 +169,17 @@ fn a_node_without_a_copy_asks_beyond_an_owner_that_has_paused() {
     assert!(reads_write(&mut net, 2, key));
 }
 
+/// A read that has waited through a cut is that old when the first answer arrives.
+#[test]
+fn an_old_read_still_waits_for_the_other_owner_while_that_is_heard() {
+    let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
+    pause(&mut net, &[0], |net| write(net, 1, key));
+    let writer = net.incarnation(1);
+    net.lose(move |envelope| envelope.from == writer);
+    let ticket = net.ask_open_within(2, key, None, 2 * SUSPECT_MS);
+    assert!(net.opened(2, ticket).is_unavailable());
+}
+
 #[test]
 fn one_owner_that_has_missed_nothing_is_enough() {
     let mut net = Net::with_session(5);
