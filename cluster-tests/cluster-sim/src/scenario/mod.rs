@@ -307,6 +307,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::scripted("quorum-seeds-cut", quorum::the_seeds_are_cut_off),
     Scenario::scripted("quorum-replaced-in-cut", quorum::replaced_behind_a_cut),
     Scenario::scripted("quorum-late-port", quorum::a_late_port),
+    Scenario::scripted("quorum-late-store", quorum::a_late_store),
     Scenario::drawn("keys-halves", carts::halves),
 ];
 

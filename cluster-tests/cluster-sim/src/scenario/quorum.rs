@@ -129,13 +129,25 @@ pub(super) fn the_last_of_three_restarts(cluster: &Cluster) -> Result<()> {
 /// A node that was cut off has continued its view alone. Its restart must not make it serve.
 // Tests rule log-keeps-list (G17).
 pub(super) fn a_cut_off_node_restarts(cluster: &Cluster) -> Result<()> {
+    restart_while_cut_off(cluster, Site::Port)
+}
+
+/// The same with an application that creates its store only when the node is ready.
+// Tests rule log-keeps-list (G17).
+pub(super) fn a_late_store(cluster: &Cluster) -> Result<()> {
+    restart_while_cut_off(cluster, Site::Library)
+}
+
+fn restart_while_cut_off(cluster: &Cluster, site_at_start: Site) -> Result<()> {
     cluster.keep_logs();
     cluster.set_seeds(0..3);
     let nodes = form(cluster, 3)?;
     cluster.partition(&nodes[..1]);
     sleep(HEALS_WITHIN);
     cluster.end(&nodes[..1], End::Sigkill)?;
+    cluster.set_site(site_at_start);
     cluster.start(nodes[0])?;
+    cluster.set_site(Site::Port);
     for _ in 0..LONG.as_secs() {
         sleep(SECOND);
         ensure!(!cluster.is_ready(nodes[0]), "both sides serve");

@@ -148,7 +148,18 @@ impl Fencing {
     #[must_use]
     pub fn needs_quorum(&self) -> bool {
         self.is_quorum_needed_in_reach()
-            || self.voting.standing != ListStanding::Stopped && self.voting.is_binding()
+            || match self.voting.standing {
+                ListStanding::Stopped => self.has_needed_quorum(),
+                ListStanding::Lacking | ListStanding::Held => self.voting.is_binding(),
+            }
+    }
+
+    /// True if the last process of this node needed a quorum. An application may create its store
+    /// only after the start, when the node could have founded a cluster already.
+    fn has_needed_quorum(&self) -> bool {
+        let mut listed = self.voting.state.iter().flat_map(ListState::members);
+        self.policy == FencingPolicy::Withdraw
+            && listed.any(|member| member.name == self.around.name && member.needs_quorum)
     }
 
     /// The same, without the listed members that are out of reach.

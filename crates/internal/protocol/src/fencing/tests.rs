@@ -436,6 +436,19 @@ fn a_logged_view_gives_no_running_side_a_quorum() {
 
 /// Tests rule log-keeps-list (G17).
 #[test]
+fn a_starting_node_needs_a_quorum_before_its_store_exists_if_it_had_one() {
+    let mut net = Net::of_library("abc");
+    net.fencing('a').handle_clients_without_tokens();
+    net.run(4 * TICK_MS);
+    for (node, had_store) in [('a', true), ('b', false)] {
+        let logged = net.remove(node);
+        net.start(node, logged);
+        assert_eq!(net.fencing(node).needs_quorum(), had_store, "{node}");
+    }
+}
+
+/// Tests rule log-keeps-list (G17).
+#[test]
 fn starting_nodes_count_by_their_newest_list_and_founders_begin_a_new_one() {
     let mut net = Net::of("abc");
     net.split(&["a", "bc"]);
