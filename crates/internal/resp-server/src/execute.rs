@@ -64,7 +64,7 @@ pub(crate) fn work(
 }
 
 pub(crate) async fn run(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     keys: &Keyspace,
     database: u8,
     command: Command,
@@ -115,7 +115,7 @@ pub(crate) fn confirmation(
 
 /// `keys` is the handle for clients, or that of a script or a transaction.
 async fn run_for_key(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     keys: &Keyspace,
     key: Key<'_>,
     command: KeyCommand,
@@ -204,7 +204,7 @@ async fn run_for_key(
 }
 
 async fn run_for_keyspace(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     keys: &Keyspace,
     database: u8,
     command: KeyspaceCommand,

@@ -61,8 +61,12 @@ pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// their client does not read.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most scripts that run at once. Each has a thread, also while it waits for other nodes.
+/// Most scripts that run at once. Each needs a thread while it waits for other nodes.
 pub(crate) const SCRIPTS_AT_ONCE_MAX: usize = 32;
+
+/// After this time, the next scripts no longer wait for a script, and its processor time begins to
+/// count. Locks and rate limiters need a twentieth of it.
+pub(crate) const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(1);
 
 /// The stack of such a thread. Lua nests 200 calls of its library, with up to 10 KiB each.
 pub(crate) const SCRIPT_STACK_BYTES: usize = 8 << 20;

@@ -294,7 +294,7 @@ impl Part {
     /// Runs a command for keys.
     pub(crate) async fn run(
         &self,
-        shared: &Shared,
+        shared: &Arc<Shared>,
         keys: &Keyspace,
         database: u8,
         command: Command,
@@ -323,7 +323,7 @@ impl Part {
 
     async fn run_on(
         &self,
-        shared: &Shared,
+        shared: &Arc<Shared>,
         keys: &Keyspace,
         database: u8,
         command: Command,

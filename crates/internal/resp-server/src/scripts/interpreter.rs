@@ -9,10 +9,12 @@ use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use resp::{Reply, Script, script_digest};
 
-use super::workers::{Port, Task};
+use super::commands::Port;
+use super::workers::Thread;
 use super::{Limit, ScriptError, json, patterns, values};
 use crate::limits::{
-    IDLE_LUA_BYTES_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
+    IDLE_LUA_BYTES_MAX, QUICK_SCRIPT_TIME, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX,
+    SCRIPT_MEMORY_BYTES_MAX,
 };
 use crate::system::thread_time;
 
@@ -30,11 +32,14 @@ const OUT_OF_MEMORY: &str = "not enough memory";
 
 /// Runs scripts, one after the other.
 pub(super) struct Interpreter {
-    port: Rc<Port>,
+    port: PortSlot,
     meter: Rc<Meter>,
     /// `None` before the first script, and after one that has left much garbage.
     state: Option<State>,
 }
+
+/// Holds the port of the running script.
+type PortSlot = Rc<RefCell<Option<Port>>>;
 
 struct State {
     lua: Lua,
@@ -43,36 +48,62 @@ struct State {
     /// By digest. They count towards the memory of the state.
     compiled: BTreeMap<String, Function>,
     /// The numbers of `math.random`. Lua's own generator is shared by all threads, and begins with the
-    /// same numbers on every node.
-    random: Rc<RefCell<fastrand::Rng>>,
+    /// same numbers on every node. `None` until the running script needs one.
+    random: Rc<RefCell<Option<fastrand::Rng>>>,
 }
 
 /// What the running script has used.
 pub(super) struct Meter {
+    thread: Rc<Thread>,
     instructions: Cell<u32>,
-    /// The [`thread_time`] at its beginning, moved on by its waits for replies.
-    began: Cell<Duration>,
-    /// It cannot reach its limit of time before this. Reading the time of a thread is a system call.
+    /// The [`thread_time`] after [`QUICK_SCRIPT_TIME`], moved on by the time of its commands.
+    began: Cell<Option<Duration>>,
+    /// It cannot reach its limit of time before this.
     safe_until: Cell<Instant>,
     /// Once this is set, every check fails. So `pcall` cannot keep the script running.
     reached: Cell<Option<Limit>>,
 }
 
 impl Interpreter {
-    pub(super) fn new(port: Port) -> Self {
-        Self { port: Rc::new(port), meter: Rc::new(Meter::new()), state: None }
+    pub(super) fn new(thread: Rc<Thread>) -> Self {
+        Self { port: Rc::default(), meter: Rc::new(Meter::new(thread)), state: None }
     }
 
-    pub(super) fn run(&mut self, task: &Task) -> Result<Reply, ScriptError> {
-        self.meter.reset();
+    pub(super) fn check_syntax(&mut self, text: &[u8]) -> Result<(), ScriptError> {
+        self.with_state(|state| state.compile(text).map(drop))
+    }
+
+    /// Returns the port with the result.
+    pub(super) fn run(
+        &mut self,
+        text: &[u8],
+        script: &Script,
+        port: Port,
+    ) -> (Port, Result<Reply, ScriptError>) {
+        self.port.replace(Some(port));
+        let result = self.with_state(|state| state.run(text, script));
+        (self.port.take().expect("only this function takes the port"), result)
+    }
+
+    /// For a script that sends no command.
+    pub(super) fn run_without_port(
+        &mut self,
+        text: &[u8],
+        script: &Script,
+    ) -> Result<Reply, ScriptError> {
+        self.with_state(|state| state.run(text, script))
+    }
+
+    fn with_state<R>(
+        &mut self,
+        work: impl FnOnce(&mut State) -> Result<R, ScriptError>,
+    ) -> Result<R, ScriptError> {
         let mut state = match self.state.take() {
             Some(state) => state,
             None => State::new(&self.port, &self.meter)?,
         };
-        let result = match task {
-            Task::Compile(text) => state.compile(text).map(|_| Reply::OK),
-            Task::Run(text, script) => state.run(text, script),
-        };
+        self.meter.reset();
+        let result = work(&mut state);
         let reached = self.meter.reached.get();
         // Closing a state calls finalizers, which the checks must not stop.
         self.meter.reset();
@@ -87,13 +118,13 @@ impl Interpreter {
 }
 
 impl State {
-    fn new(port: &Rc<Port>, meter: &Rc<Meter>) -> mlua::Result<Self> {
+    fn new(port: &PortSlot, meter: &Rc<Meter>) -> mlua::Result<Self> {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
         let sha1hex =
             lua.create_function(|_, text: LuaString| Ok(script_digest(&text.as_bytes())))?;
         let send_command = command_function(&lua, port.clone(), meter.clone())?;
         let check_pattern = pattern_function(&lua, meter.clone())?;
-        let random = Rc::new(RefCell::new(fastrand::Rng::with_seed(0)));
+        let random = Rc::new(RefCell::new(None));
         let next_random = random_function(&lua, random.clone())?;
         let json = json::library(&lua, meter)?;
         let sandbox = lua.load(SANDBOX).set_name("=sandbox");
@@ -124,7 +155,7 @@ impl State {
             }
         };
         // The seed of an earlier script must not make the numbers of this one predictable.
-        self.random.borrow_mut().seed(getrandom::u64().expect("the system provides random bytes"));
+        self.random.take();
         let keys = values::strings(&self.lua, &script.keys)?;
         let arguments = values::strings(&self.lua, &script.arguments)?;
         let (has_returned, value): (bool, Value) =
@@ -152,10 +183,11 @@ fn raised(value: Value) -> Result<Reply, ScriptError> {
 }
 
 impl Meter {
-    fn new() -> Self {
+    fn new(thread: Rc<Thread>) -> Self {
         Self {
+            thread,
             instructions: Cell::new(0),
-            began: Cell::new(thread_time()),
+            began: Cell::new(None),
             safe_until: Cell::new(Instant::now()),
             reached: Cell::new(None),
         }
@@ -163,9 +195,17 @@ impl Meter {
 
     fn reset(&self) {
         self.instructions.set(0);
-        self.began.set(thread_time());
-        self.safe_until.set(Instant::now() + SCRIPT_COMPUTE_TIME_MAX);
+        self.began.set(None);
+        self.safe_until.set(Instant::now() + QUICK_SCRIPT_TIME);
         self.reached.set(None);
+    }
+
+    /// Runs `work`, whose time does not count.
+    fn excluding<R>(&self, work: impl FnOnce() -> R) -> R {
+        let used = self.began.get().map(|began| thread_time().saturating_sub(began));
+        let result = work();
+        self.began.set(used.map(|used| thread_time().saturating_sub(used)));
+        result
     }
 
     fn handle_hook(&self, event: DebugEvent) -> mlua::Result<VmState> {
@@ -185,8 +225,11 @@ impl Meter {
         }
         let now = Instant::now();
         if now > self.safe_until.get() {
-            let used = thread_time().saturating_sub(self.began.get());
-            let left = SCRIPT_COMPUTE_TIME_MAX.checked_sub(used);
+            self.thread.pass_queue_on();
+            let time = thread_time();
+            let began = self.began.get().unwrap_or(time);
+            self.began.set(Some(began));
+            let left = SCRIPT_COMPUTE_TIME_MAX.checked_sub(time.saturating_sub(began));
             self.safe_until.set(now + left.ok_or_else(|| self.stop(Limit::Time))?);
         }
         Ok(())
@@ -200,23 +243,27 @@ impl Meter {
 }
 
 /// Takes a list of strings, runs it as a command, and returns the reply.
-fn command_function(lua: &Lua, port: Rc<Port>, meter: Rc<Meter>) -> mlua::Result<Function> {
+fn command_function(lua: &Lua, port: PortSlot, meter: Rc<Meter>) -> mlua::Result<Function> {
     lua.create_function(move |lua, arguments: Table| {
         let Some(request) = values::to_request(&arguments)? else {
             return Err(meter.stop(Limit::Size));
         };
-        let sent = thread_time();
-        // Without a reply, the client has its error already, and nobody learns this one.
-        let reply = port.call(request).ok_or_else(|| meter.stop(Limit::Commands))?;
-        meter.began.set(meter.began.get() + thread_time().saturating_sub(sent));
-        values::from_reply(lua, reply)
+        let reply = meter.excluding(|| port.borrow_mut().as_mut()?.call(request, &meter.thread));
+        // Without a reply, the port has the error for the client, and nobody learns this one.
+        values::from_reply(lua, reply.ok_or_else(|| meter.stop(Limit::Commands))?)
     })
 }
 
 /// Returns a number from 0 up to 1. With a seed, it begins the numbers anew first.
-fn random_function(lua: &Lua, random: Rc<RefCell<fastrand::Rng>>) -> mlua::Result<Function> {
+fn random_function(
+    lua: &Lua,
+    random: Rc<RefCell<Option<fastrand::Rng>>>,
+) -> mlua::Result<Function> {
     lua.create_function(move |_, seed: Option<f64>| {
         let mut random = random.borrow_mut();
+        let random = random.get_or_insert_with(|| {
+            fastrand::Rng::with_seed(getrandom::u64().expect("the system provides random bytes"))
+        });
         if let Some(seed) = seed {
             random.seed(seed.to_bits());
         }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! texts        the scripts that `EVALSHA` can name
-//! commands     runs the commands of one script, on the threads of the node
+//! commands     runs the commands of one script, and stores its writes
 //! workers      the threads on which Lua runs, so that it delays no other client
 //! interpreter  one Lua state with its limits; sandbox.lua says what a script can reach
 //! values       converts between values of Lua and replies
@@ -24,6 +24,8 @@ mod texts;
 mod values;
 mod workers;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -33,11 +35,11 @@ use replica::keyspace::Keyspace;
 use resp::Script;
 use tokio::time::Instant;
 
-use self::commands::Commands;
+use self::commands::Port;
 pub(crate) use self::known::runs_without_lua;
 pub(crate) use self::needs::{check_arguments, lacking_global, needs_of};
 use self::texts::Texts;
-use self::workers::{Output, Task, Worker, Workers};
+use self::workers::Workers;
 use crate::execute::Outcome;
 use crate::limits::{
     SCRIPT_COMMANDS_MAX, SCRIPT_COMPUTE_TIME_MAX, SCRIPT_INSTRUCTIONS_MAX, SCRIPT_MEMORY_BYTES_MAX,
@@ -90,7 +92,7 @@ pub(crate) enum Limit {
 
 /// `EVAL` and `EVALSHA`. The future is boxed because it contains those of all other commands.
 pub(crate) fn run<'a>(
-    shared: &'a Shared,
+    shared: &'a Arc<Shared>,
     keys: &'a Keyspace,
     database: u8,
     script: Script,
@@ -110,16 +112,14 @@ pub(crate) fn run<'a>(
 
 /// `SCRIPT LOAD`
 pub(crate) async fn load(shared: &Shared, text: Bytes) -> Outcome {
-    let mut worker = shared.scripts.workers.take(shared.replica.config().resp().wait_max).await?;
-    if let Output::Done(Err(error)) = worker.begin(Task::Compile(text.clone())).await {
-        return Err(error.into());
-    }
-    drop(worker);
+    let worker = shared.scripts.workers.take(shared.replica.config().resp().wait_max).await?;
+    let source = text.clone();
+    worker.run(move |interpreter| interpreter.check_syntax(&source)).await??;
     Ok(shared.scripts.texts.store(&shared.keyspace, &text).await.into_bytes().into())
 }
 
 async fn interpret(
-    shared: &Shared,
+    shared: &Arc<Shared>,
     database: u8,
     mut script: Script,
     batch: Batch<Replica>,
@@ -146,22 +146,7 @@ async fn interpret(
             return Err(refusal);
         }
     };
-    let mut commands = Commands::new(shared, batch, database);
-    let outcome = serve_commands(worker, Task::Run(text, script), &mut commands).await;
-    commands.finish(outcome).await
-}
-
-/// Runs the commands that a script sends, until it ends.
-async fn serve_commands(
-    mut worker: Worker<'_>,
-    task: Task,
-    commands: &mut Commands<'_>,
-) -> Outcome {
-    let mut output = worker.begin(task).await;
-    loop {
-        match output {
-            Output::Done(result) => return Ok(result?),
-            Output::Command(request) => output = worker.resume(commands.run(request).await?).await,
-        }
-    }
+    let (port, _waiting) = Port::new(shared.clone(), &batch, database);
+    let (port, result) = worker.run(move |lua| lua.run(&text, &script, port)).await?;
+    port.finish(batch, result.map_err(Into::into)).await
 }

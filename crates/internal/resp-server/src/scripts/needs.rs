@@ -7,8 +7,8 @@ use bytes::Bytes;
 use migration::Needs;
 use resp::{Command, CommandError, Reply, Request, Script, script_digest};
 
+use super::interpreter::Interpreter;
 use super::source::Mentions;
-use super::workers::{Output, Task};
 use super::{ScriptError, commands};
 use crate::refusals::redis_command;
 use crate::server::Shared;
@@ -28,19 +28,14 @@ const FIELD_BYTES_MAX: usize = 32;
 /// What a script needs by its text. Fails if no thread for scripts is free.
 pub(crate) async fn needs_of(shared: &Shared, text: &Bytes) -> Result<Needs, ScriptError> {
     let wait_max = shared.replica.config().resp().wait_max;
-    let mut worker = shared.scripts.workers.take(wait_max).await?;
+    let worker = shared.scripts.workers.take(wait_max).await?;
     let mentions = Mentions::of(text);
+    let (source, names) = (text.clone(), names_of_redis(&mentions));
+    let lacking = worker.run(move |lua| lacking_in_sandbox(lua, &source, names)).await?;
     let mut needs =
         Needs { lacking: BTreeSet::new(), computes_commands: mentions.computes_commands };
-    if let Output::Done(Err(_)) = worker.begin(Task::Compile(text.clone())).await {
-        let syntax = if text.starts_with(b"#!") { "a first line with #!" } else { "its syntax" };
-        add(&mut needs, syntax.to_owned());
-    }
-    for name in names_of_redis(&mentions).into_iter().take(NEEDS_MAX) {
-        let output = worker.begin(look_up(&name)).await;
-        if !matches!(output, Output::Done(Ok(Reply::Integer(1)))) {
-            add(&mut needs, name);
-        }
+    for need in lacking {
+        add(&mut needs, need);
     }
     for call in &mentions.calls {
         // This number is also a valid name, value, score and time.
@@ -118,11 +113,22 @@ fn names_of_redis(mentions: &Mentions<'_>) -> BTreeSet<String> {
     names
 }
 
-/// A script that returns 1 if the sandbox has this name.
-fn look_up(name: &str) -> Task {
-    let text = Bytes::from(format!("return {name} ~= nil"));
-    let digest = script_digest(&text);
-    Task::Run(text, Script { digest, text: None, keys: Vec::new(), arguments: Vec::new() })
+/// The syntax of a script if the sandbox refuses that, and those of its `names` that the sandbox lacks.
+fn lacking_in_sandbox(lua: &mut Interpreter, text: &[u8], names: BTreeSet<String>) -> Vec<String> {
+    let mut lacking = Vec::new();
+    if lua.check_syntax(text).is_err() {
+        let syntax = if text.starts_with(b"#!") { "a first line with #!" } else { "its syntax" };
+        lacking.push(syntax.to_owned());
+    }
+    for name in names.into_iter().take(NEEDS_MAX) {
+        let test = format!("return {name} ~= nil").into_bytes();
+        let digest = script_digest(&test);
+        let script = Script { digest, text: None, keys: Vec::new(), arguments: Vec::new() };
+        if !matches!(lua.run_without_port(&test, &script), Ok(Reply::Integer(1))) {
+            lacking.push(name);
+        }
+    }
+    lacking
 }
 
 #[cfg(test)]

@@ -1,148 +1,138 @@
-//! The threads on which Lua runs. Lua 5.1 cannot pause inside `pcall`, so a script keeps its thread
-//! while it waits for the reply to a command.
+//! The threads on which Lua runs.
+//!
+//! One thread has the *queue*, and runs quick scripts one after the other: it is awake already, and its
+//! memory is in the processor's cache. Lua 5.1 cannot pause inside `pcall`, so a script that waits or
+//! computes for long keeps its thread. That thread passes the queue on to another one.
 
+use std::cell::RefCell;
 use std::io;
-use std::sync::mpsc;
+use std::rc::Rc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use resp::{Reply, Request, Script};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::ScriptError;
 use super::interpreter::Interpreter;
 use crate::limits::{SCRIPT_STACK_BYTES, SCRIPTS_AT_ONCE_MAX};
 
-/// Threads start when they are needed, and then stay.
+/// Threads start when they are needed, and then stay until this is dropped.
 pub(super) struct Workers {
-    idle: Mutex<Vec<Thread>>,
-    permits: Semaphore,
+    /// `None` before the first script.
+    tasks: Mutex<Option<Sender<Task>>>,
+    idle: Arc<IdleThreads>,
+    permits: Arc<Semaphore>,
 }
 
-/// A thread that one client has for itself. Dropping it in the middle of a script stops the script.
-pub(super) struct Worker<'a> {
-    workers: &'a Workers,
-    /// `None` only while it is dropped.
-    thread: Option<Thread>,
-    is_running: bool,
-    _permit: SemaphorePermit<'a>,
+/// The right to run one script.
+pub(super) struct Worker {
+    tasks: Sender<Task>,
+    permit: OwnedSemaphorePermit,
 }
 
-pub(super) enum Task {
-    /// Only checks the syntax.
-    Compile(Bytes),
-    /// The text, and the arguments.
-    Run(Bytes, Script),
+/// What a thread knows of the others.
+pub(super) struct Thread {
+    /// `None` once it has passed the queue on.
+    queue: RefCell<Option<Queue>>,
+    idle: Weak<IdleThreads>,
 }
 
-pub(super) enum Output {
-    /// The script waits for the reply to this command.
-    Command(Request),
-    Done(Result<Reply, ScriptError>),
+struct Task {
+    work: Box<dyn FnOnce(&mut Interpreter) + Send>,
+    permit: OwnedSemaphorePermit,
 }
 
-/// The channels of a thread, which ends when they close. Each holds at most one message.
-struct Thread {
-    tasks: mpsc::Sender<Task>,
-    replies: mpsc::Sender<Reply>,
-    outputs: UnboundedReceiver<Output>,
-}
+type Queue = Receiver<Task>;
 
-/// How a script on its thread runs commands.
-pub(super) struct Port {
-    outputs: UnboundedSender<Output>,
-    replies: mpsc::Receiver<Reply>,
-}
+/// Each waits until it is sent the queue.
+type IdleThreads = Mutex<Vec<Sender<Queue>>>;
 
 impl Default for Workers {
     fn default() -> Self {
-        Self { idle: Mutex::default(), permits: Semaphore::new(SCRIPTS_AT_ONCE_MAX) }
+        let permits = Arc::new(Semaphore::new(SCRIPTS_AT_ONCE_MAX));
+        Self { tasks: Mutex::default(), idle: Arc::default(), permits }
     }
 }
 
 impl Workers {
-    pub(super) async fn take(&self, wait_max: Duration) -> Result<Worker<'_>, ScriptError> {
-        let Ok(Ok(permit)) = timeout(wait_max, self.permits.acquire()).await else {
+    pub(super) async fn take(&self, wait_max: Duration) -> Result<Worker, ScriptError> {
+        let Ok(Ok(permit)) = timeout(wait_max, self.permits.clone().acquire_owned()).await else {
             return Err(ScriptError::Busy);
         };
-        let idle = self.idle.lock().pop();
-        let thread = match idle {
-            Some(thread) => thread,
-            None => Thread::start().map_err(|_| ScriptError::Busy)?,
-        };
-        Ok(Worker { workers: self, thread: Some(thread), is_running: false, _permit: permit })
+        let mut known = self.tasks.lock();
+        if let Some(tasks) = known.clone() {
+            return Ok(Worker { tasks, permit });
+        }
+        let (tasks, queue) = channel();
+        let first = start_thread(&self.idle).map_err(|_| ScriptError::Busy)?;
+        let _ = first.send(queue);
+        Ok(Worker { tasks: known.insert(tasks).clone(), permit })
     }
 }
 
-impl Worker<'_> {
-    pub(super) async fn begin(&mut self, task: Task) -> Output {
-        self.is_running = true;
-        if let Some(thread) = &self.thread {
-            // If the thread has ended, its output says so.
-            let _ = thread.tasks.send(task);
-        }
-        self.output().await
-    }
-
-    /// Answers the last [`Output::Command`].
-    pub(super) async fn resume(&mut self, reply: Reply) -> Output {
-        if let Some(thread) = &self.thread {
-            let _ = thread.replies.send(reply);
-        }
-        self.output().await
-    }
-
-    async fn output(&mut self) -> Output {
-        if let Some(thread) = &mut self.thread
-            && let Some(output) = thread.outputs.recv().await
-        {
-            self.is_running = matches!(output, Output::Command(_));
-            return output;
-        }
-        Output::Done(Err(ScriptError::Failed("the interpreter has stopped".to_owned())))
-    }
-}
-
-impl Drop for Worker<'_> {
-    fn drop(&mut self) {
-        if !self.is_running {
-            self.workers.idle.lock().extend(self.thread.take());
-        }
+impl Worker {
+    pub(super) async fn run<R: Send + 'static>(
+        self,
+        work: impl FnOnce(&mut Interpreter) -> R + Send + 'static,
+    ) -> Result<R, ScriptError> {
+        let (sender, result) = oneshot::channel();
+        let work = Box::new(|lua: &mut Interpreter| drop(sender.send(work(lua))));
+        // If no thread takes it, the result says so.
+        let _ = self.tasks.send(Task { work, permit: self.permit });
+        result.await.map_err(|_| ScriptError::Failed("the interpreter has stopped".to_owned()))
     }
 }
 
 impl Thread {
-    fn start() -> io::Result<Self> {
-        let (tasks, task_receiver) = mpsc::channel();
-        let (replies, reply_receiver) = mpsc::channel();
-        let (output_sender, outputs) = unbounded_channel();
-        let port = Port { outputs: output_sender, replies: reply_receiver };
-        let builder = std::thread::Builder::new().name("lua".to_owned());
-        builder.stack_size(SCRIPT_STACK_BYTES).spawn(move || work(&task_receiver, port))?;
-        Ok(Self { tasks, replies, outputs })
-    }
-}
-
-impl Port {
-    /// `None` if the script must stop.
-    pub(super) fn call(&self, request: Request) -> Option<Reply> {
-        self.outputs.send(Output::Command(request)).ok()?;
-        self.replies.recv().ok()
-    }
-}
-
-fn work(tasks: &mpsc::Receiver<Task>, port: Port) {
-    let outputs = port.outputs.clone();
-    let mut interpreter = Interpreter::new(port);
-    for task in tasks {
-        let result = interpreter.run(&task);
-        if outputs.send(Output::Done(result)).is_err() {
-            return;
+    /// Lets another thread run the next scripts. If none can start, they wait for this one.
+    pub(super) fn pass_queue_on(&self) {
+        let mut own = self.queue.borrow_mut();
+        let Some(idle) = self.idle.upgrade().filter(|_| own.is_some()) else { return };
+        let waiting = idle.lock().pop();
+        if let Some(next) = waiting.or_else(|| start_thread(&idle).ok())
+            && let Some(queue) = own.take()
+        {
+            let _ = next.send(queue);
         }
     }
+
+    /// Returns `None` when the [`Workers`] are dropped.
+    fn run(self: Rc<Self>, first: &Receiver<Queue>) -> Option<()> {
+        let mut interpreter = Interpreter::new(self.clone());
+        self.queue.replace(Some(first.recv().ok()?));
+        loop {
+            let Task { work, permit } = self.queue.borrow().as_ref()?.recv().ok()?;
+            work(&mut interpreter);
+            if self.queue.borrow().is_none() {
+                let (sender, next) = channel();
+                self.idle.upgrade()?.lock().push(sender);
+                // Only now, or the next script could start a thread too many.
+                drop(permit);
+                self.queue.replace(Some(next.recv().ok()?));
+            }
+        }
+    }
+}
+
+impl Drop for Thread {
+    /// The panic of one script must not end all later ones.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.pass_queue_on();
+        }
+    }
+}
+
+fn start_thread(idle: &Arc<IdleThreads>) -> io::Result<Sender<Queue>> {
+    let (sender, first) = channel();
+    let idle = Arc::downgrade(idle);
+    let builder = std::thread::Builder::new().name("lua".to_owned());
+    let run = move || Rc::new(Thread { queue: RefCell::default(), idle }).run(&first);
+    builder.stack_size(SCRIPT_STACK_BYTES).spawn(run)?;
+    Ok(sender)
 }
 
 #[cfg(test)]
@@ -159,5 +149,44 @@ mod tests {
         assert!(matches!(workers.take(Duration::ZERO).await, Err(ScriptError::Busy)));
         taken.pop();
         assert!(workers.take(Duration::ZERO).await.is_ok());
+    }
+
+    async fn run<R: Send + 'static>(
+        workers: &Workers,
+        work: impl FnOnce(&mut Interpreter) -> R + Send + 'static,
+    ) -> Result<R, ScriptError> {
+        workers.take(Duration::MAX).await?.run(work).await
+    }
+
+    fn evaluate(lua: &mut Interpreter, text: &str) -> bool {
+        let digest = resp::script_digest(text.as_bytes());
+        let script = resp::Script { digest, text: None, keys: Vec::new(), arguments: Vec::new() };
+        lua.run_without_port(text.as_bytes(), &script).is_ok()
+    }
+
+    #[tokio::test]
+    async fn quick_work_shares_a_thread() {
+        let workers = Workers::default();
+        let thread_id = || run(&workers, |_| std::thread::current().id());
+        let (first, second) = tokio::join!(thread_id(), thread_id());
+        assert_eq!(first.unwrap(), second.unwrap());
+    }
+
+    #[tokio::test]
+    async fn bound_quick_script_time() {
+        let workers = Workers::default();
+        let long = run(&workers, |lua| {
+            assert!(!evaluate(lua, "while true do end"));
+            std::thread::current().id()
+        });
+        let (long, next) = tokio::join!(long, run(&workers, |_| std::thread::current().id()));
+        assert_ne!(long.unwrap(), next.unwrap());
+    }
+
+    #[tokio::test]
+    async fn scripts_run_after_a_panic() {
+        let workers = Workers::default();
+        assert!(run(&workers, |_| panic!("a bug")).await.is_err());
+        assert!(run(&workers, |lua| evaluate(lua, "return 1")).await.unwrap());
     }
 }
