@@ -24,6 +24,10 @@ const SANDBOX: &str = include_str!("sandbox.lua");
 /// of the library can take long.
 const INSTRUCTIONS_PER_CHECK: u32 = 100;
 
+/// The next scripts do not wait for the compilation of a longer text. Locks and rate limiters have a
+/// few kilobytes.
+const BRIEF_TEXT_BYTES_MAX: usize = 8 << 10;
+
 /// Lua takes a text for bytecode if it begins with this byte.
 const BYTECODE_MARK: u8 = 0x1b;
 
@@ -43,6 +47,7 @@ type PortSlot = Rc<RefCell<Option<Port>>>;
 
 struct State {
     lua: Lua,
+    thread: Rc<Thread>,
     /// The function that `sandbox.lua` returns.
     run_in_sandbox: Function,
     /// By digest. They count towards the memory of the state.
@@ -119,7 +124,9 @@ impl Interpreter {
 
 impl State {
     fn new(port: &PortSlot, meter: &Rc<Meter>) -> mlua::Result<Self> {
-        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
+        // A script that caught the panic of a command would store half of its writes.
+        let options = LuaOptions::new().catch_rust_panics(false);
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, options)?;
         let sha1hex =
             lua.create_function(|_, text: LuaString| Ok(script_digest(&text.as_bytes())))?;
         let send_command = command_function(&lua, port.clone(), meter.clone())?;
@@ -131,16 +138,19 @@ impl State {
         let run_in_sandbox =
             sandbox.call((send_command, check_pattern, sha1hex, next_random, json))?;
         lua.set_memory_limit(SCRIPT_MEMORY_BYTES_MAX)?;
-        let meter = meter.clone();
+        let (thread, meter) = (meter.thread.clone(), meter.clone());
         let triggers = HookTriggers::ON_CALLS.every_nth_instruction(INSTRUCTIONS_PER_CHECK);
         lua.set_global_hook(triggers, move |_, debug| meter.handle_hook(debug.event()))?;
-        Ok(Self { lua, run_in_sandbox, compiled: BTreeMap::new(), random })
+        Ok(Self { lua, thread, run_in_sandbox, compiled: BTreeMap::new(), random })
     }
 
     /// Bytecode is refused: Lua does not verify it.
     fn compile(&self, text: &[u8]) -> Result<Function, ScriptError> {
         if text.first() == Some(&BYTECODE_MARK) {
             return Err(ScriptError::Failed("it is a binary chunk; send its source".to_owned()));
+        }
+        if text.len() > BRIEF_TEXT_BYTES_MAX {
+            self.thread.pass_queue_on();
         }
         Ok(self.lua.load(text).set_name("@user_script").into_function()?)
     }
@@ -274,7 +284,13 @@ fn random_function(
 /// Stops the script if the search for a pattern in a string could take long.
 fn pattern_function(lua: &Lua, meter: Rc<Meter>) -> mlua::Result<Function> {
     lua.create_function(move |_, (string, pattern, is_plain): (LuaString, LuaString, bool)| {
-        if patterns::is_quick(&pattern.as_bytes(), &string.as_bytes(), is_plain) {
+        let (pattern, string) = (pattern.as_bytes(), string.as_bytes());
+        if patterns::is_brief(&pattern, &string, is_plain) {
+            return Ok(());
+        }
+        // No hook runs during the search.
+        meter.thread.pass_queue_on();
+        if patterns::is_quick(&pattern, &string, is_plain) {
             Ok(())
         } else {
             Err(meter.stop(Limit::Pattern))

@@ -36,6 +36,7 @@ use resp::Script;
 use tokio::time::Instant;
 
 use self::commands::Port;
+use self::interpreter::Interpreter;
 pub(crate) use self::known::runs_without_lua;
 pub(crate) use self::needs::{check_arguments, lacking_global, needs_of};
 use self::texts::Texts;
@@ -147,6 +148,13 @@ async fn interpret(
         }
     };
     let (port, _waiting) = Port::new(shared.clone(), &batch, database);
-    let (port, result) = worker.run(move |lua| lua.run(&text, &script, port)).await?;
+    // Its client may have given up while it was in the queue.
+    let run = move |lua: &mut Interpreter| {
+        (Instant::now() <= until).then(|| lua.run(&text, &script, port))
+    };
+    let Some((port, result)) = worker.run(run).await? else {
+        batch.finish(false).await;
+        return Err(ScriptError::Busy.into());
+    };
     port.finish(batch, result.map_err(Into::into)).await
 }

@@ -13,6 +13,9 @@ use self::items::{Item, Pattern};
 /// Most comparisons of one search: a fraction of a second.
 const STEPS_MAX: f64 = 2e8;
 
+/// Most comparisons of a search for which the next scripts wait: well below a millisecond.
+const BRIEF_STEPS_MAX: f64 = 1e5;
+
 /// Most repeated and optional items. The matcher recurses for each.
 const CHOICES_MAX: usize = 64;
 
@@ -33,23 +36,33 @@ struct Attempt {
 
 /// False if a search in `text` could take long. A plain pattern has no special characters.
 pub(super) fn is_quick(pattern: &[u8], text: &[u8], is_plain: bool) -> bool {
+    takes_at_most(STEPS_MAX, pattern, text, is_plain)
+}
+
+/// True if neither the search nor the count of its steps delays other scripts.
+pub(super) fn is_brief(pattern: &[u8], text: &[u8], is_plain: bool) -> bool {
+    text.len() as f64 * pattern.len() as f64 <= BRIEF_STEPS_MAX
+        && takes_at_most(BRIEF_STEPS_MAX, pattern, text, is_plain)
+}
+
+fn takes_at_most(steps_max: f64, pattern: &[u8], text: &[u8], is_plain: bool) -> bool {
     let pattern_bytes = pattern.len() as f64;
     let plain_steps = (text.len() as f64 + 1.0) * pattern_bytes;
     // Lua searches for a pattern without special characters as for a plain one.
     let is_plain = is_plain || !items::has_special_characters(pattern);
     if is_plain {
-        return plain_steps <= STEPS_MAX;
+        return plain_steps <= steps_max;
     }
     let Some(parsed) = Pattern::parse(pattern) else { return false };
     if parsed.items.iter().filter(|item| item.is_choice()).count() > CHOICES_MAX {
         return false;
     }
-    if worst_steps(&parsed, pattern_bytes, text.len() as f64) <= STEPS_MAX {
+    if worst_steps(&parsed, pattern_bytes, text.len() as f64) <= steps_max {
         return true;
     }
     text.len() <= COUNTED_BYTES_MAX
         && text.len().saturating_mul(pattern.len()) <= COUNTING_STEPS_MAX
-        && counted_steps(&parsed, text) <= STEPS_MAX
+        && counted_steps(&parsed, text) <= steps_max
 }
 
 /// The steps for the worst string of this length.

@@ -164,23 +164,35 @@ mod tests {
         lua.run_without_port(text.as_bytes(), &script).is_ok()
     }
 
-    #[tokio::test]
-    async fn quick_work_shares_a_thread() {
+    /// True if the next work runs on another thread than this one.
+    async fn passes_queue_on(work: impl FnOnce(&mut Interpreter) + Send + 'static) -> bool {
         let workers = Workers::default();
-        let thread_id = || run(&workers, |_| std::thread::current().id());
-        let (first, second) = tokio::join!(thread_id(), thread_id());
-        assert_eq!(first.unwrap(), second.unwrap());
+        let first = run(&workers, |lua| {
+            work(lua);
+            std::thread::current().id()
+        });
+        let (first, next) = tokio::join!(first, run(&workers, |_| std::thread::current().id()));
+        first.unwrap() != next.unwrap()
     }
 
     #[tokio::test]
     async fn bound_quick_script_time() {
-        let workers = Workers::default();
-        let long = run(&workers, |lua| {
-            assert!(!evaluate(lua, "while true do end"));
-            std::thread::current().id()
-        });
-        let (long, next) = tokio::join!(long, run(&workers, |_| std::thread::current().id()));
-        assert_ne!(long.unwrap(), next.unwrap());
+        assert!(passes_queue_on(|lua| assert!(!evaluate(lua, "while true do end"))).await);
+    }
+
+    #[tokio::test]
+    async fn bound_brief_steps_max() {
+        let search = "return string.find(string.rep('a', 1000), '.-b')";
+        assert!(passes_queue_on(|lua| assert!(evaluate(lua, search))).await);
+    }
+
+    #[tokio::test]
+    async fn bound_brief_text_bytes_max() {
+        for (bytes, passes) in [(8 << 10, false), ((8 << 10) + 1, true)] {
+            let compile =
+                move |lua: &mut Interpreter| lua.check_syntax(&vec![b' '; bytes]).unwrap();
+            assert_eq!(passes_queue_on(compile).await, passes);
+        }
     }
 
     #[tokio::test]
