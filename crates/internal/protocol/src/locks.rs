@@ -10,7 +10,7 @@
 //! refuse the plain writes that would land inside a command, and they know who may hold the lock when
 //! the decider fails.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
 use session::{Incarnation, SessionKey, Time};
@@ -39,8 +39,9 @@ pub enum LockState {
 pub(crate) struct LockTable {
     queues: BTreeMap<SessionKey, SmallVec<Entry, 1>>,
     entries: usize,
-    /// The keys whose lock has stopped writes until a moment ago, and when it has ended.
-    ended: BTreeMap<SessionKey, Time>,
+    /// The keys whose lock has stopped writes until a moment ago, and when it has ended. Each lock adds
+    /// one, and few writes search them, so they are in the order of time.
+    ended: VecDeque<(SessionKey, Time)>,
 }
 
 #[derive(Clone, Hash)]
@@ -85,12 +86,12 @@ impl LockTable {
     pub(crate) fn unlock(&mut self, asker: Incarnation, request: LockRequest, now: Time) {
         self.remove(asker, request.key, request.number);
         if request.stops_writes && self.ended.len() < LOCK_ENTRIES_MAX {
-            self.ended.insert(request.key, now);
+            self.ended.push_back((request.key, now));
         }
     }
 
     pub(crate) fn forget_ended(&mut self, now: Time) {
-        self.ended.retain(|_, time| now.since(*time) < LOCK_LINGER_MS);
+        while self.ended.pop_front_if(|(_, time)| now.since(*time) >= LOCK_LINGER_MS).is_some() {}
     }
 
     pub(crate) fn remove(&mut self, asker: Incarnation, key: SessionKey, number: u64) {
@@ -149,13 +150,16 @@ impl LockTable {
         if !is_plain_write(commit) || creates_sole_session(commit) {
             return false;
         }
-        let mut ended = self.ended.range(users_of(commit.key));
-        ended.any(|(user, _)| match store.session(commit.key) {
-            Some(record) => !commit.context.covers_all(&record.version),
+        let users = users_of(commit.key);
+        let mut ended = self.ended.iter().map(|(user, _)| *user).filter(|it| users.contains(it));
+        match store.session(commit.key) {
+            Some(record) => !commit.context.covers_all(&record.version) && ended.next().is_some(),
             None => {
-                commit.lifecycle.header().is_some() && store.sessions_of(*user).next().is_some()
+                commit.lifecycle.header().is_some()
+                    && store.sessions_in(commit.key.prefix_range()).next().is_some()
+                    && ended.any(|user| store.sessions_of(user).next().is_some())
             }
-        })
+        }
     }
 
     /// True if the key has this one request.

@@ -61,8 +61,8 @@ struct Holder {
     draft: Option<Draft>,
     /// The writes of the last turn that a node without a copy has forwarded.
     forwarded: Option<Deferred>,
-    /// Completes when the writes of all earlier turns have their outcome.
-    confirmed: Option<Deferred>,
+    /// Closes when the writes of all earlier turns have their outcome.
+    confirmed: Option<oneshot::Receiver<()>>,
 }
 
 impl<H: Host> Keyspace<H> {
@@ -110,8 +110,10 @@ impl<H: Host> Keyspace<H> {
             }
         }
         if let Some(mut command) = self.command() {
-            for earlier in [&holder.forwarded, &holder.confirmed].into_iter().flatten() {
-                command.deferred.push((hash.clone(), earlier.clone()));
+            // Only the command that has made a write reports its failure.
+            let confirmed = holder.confirmed.take().map(|it| it.map(|_| Ok(())).boxed().shared());
+            for earlier in [holder.forwarded.clone(), confirmed].into_iter().flatten() {
+                command.deferred.push((hash.clone(), earlier));
             }
             if !needs.writes_through {
                 let draft = draft.unwrap_or_else(|| Draft::under(Some(grant.clone())));
@@ -188,8 +190,7 @@ impl<H: Host> Drop for Turn<H> {
         let is_current = |it: &Draft| holder.forwarded.is_some() || !it.is_changed();
         holder.draft = draft.filter(|it| it.is_fetched() && is_current(it));
         let (confirm, confirmed) = oneshot::channel::<()>();
-        // Only the command that has made a write reports its failure.
-        holder.confirmed = (!writes.is_empty()).then(|| confirmed.map(|_| Ok(())).boxed().shared());
+        holder.confirmed = (!writes.is_empty()).then_some(confirmed);
         let (queue, grant) = (queue.clone(), grant.clone());
         runtime.spawn(async move {
             for write in writes {

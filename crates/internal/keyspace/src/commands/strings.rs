@@ -289,7 +289,9 @@ impl<H: Host> Keyspace<H> {
 
 /// The edits that give a record this string, and the `time` for which `expiry` stands.
 fn string_edits(record: &Record, value: &[u8], expiry: Expiry, time: Time, now: Time) -> Vec<Edit> {
-    let mut edits = vec![Edit::SetRegister(VALUE, value.into())];
+    // The value, its expiry, and the guard of a plain write.
+    let mut edits = Vec::with_capacity(3);
+    edits.push(Edit::SetRegister(VALUE, value.into()));
     // To write an expiry that is only kept would undo a concurrent `EXPIRE`.
     if expiry != Expiry::Keep || record.expiry() != time {
         // Even "none" is written, or the string would get the expiry of a concurrent `SET`.

@@ -10,13 +10,16 @@ use sha2::{Digest as _, Sha256};
 
 use crate::host::sessions::RecordData;
 use crate::layout::number::{Number, UNITS};
-use crate::layout::record::{self, Record};
+use crate::layout::record::{self, Record, VALUE};
 
 /// The first counter of a string. Every addition writes the first counter.
 const OF_STRING: AttributeName = AttributeName::from_static("n0v");
 
 /// The names of the counters of a register, one for each of the [`UNITS`].
 fn counters_of(register: &AttributeName) -> [AttributeName; UNITS.len()] {
+    if *register == VALUE {
+        return [OF_STRING, AttributeName::from_static("n1v"), AttributeName::from_static("n2v")];
+    }
     std::array::from_fn(|index| {
         let register = register.as_str();
         AttributeName::new(format!("n{index}{register}")).unwrap_or_else(|_| {
