@@ -195,6 +195,11 @@ pub const DIRECT_ACK_ROUND_TRIP_MS_MIN: u64 = 10;
 /// recognises a repetition by its number (rule F1).
 pub const FORWARD_RETRY_MS: u64 = 300;
 
+/// An executor stops waiting for owners [`FORWARD_RETRY_MS`] before the deadline of the sender, by a
+/// clock that may be 100 ms ahead. With at most this many milliseconds left, that may have caused its
+/// answer (rule C1).
+pub const EARLY_ANSWER_MS: u64 = FORWARD_RETRY_MS + 100;
+
 /// An unanswered barrier is followed by another after this many milliseconds, with backoff (rule
 /// B7). Forwarded edits are the most urgent requests that wait for one.
 pub const BARRIER_RETRY_MS: u64 = FORWARD_RETRY_MS;

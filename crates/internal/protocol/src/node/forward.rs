@@ -8,7 +8,7 @@ use crate::commit::{
 };
 use crate::event::{CommitOutcome, CommitReceipt, Ticket};
 use crate::limits::{
-    EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, GROUP_WRITES_MAX, REQUEST_MS_MAX,
+    EARLY_ANSWER_MS, EDITS_MAX, FORWARD_HOLD_MS, FORWARD_RETRY_MS, GROUP_WRITES_MAX, REQUEST_MS_MAX,
 };
 use crate::liveness::ClockState;
 use crate::message::{Commit, GroupedWrite, Lane, Lifecycle, Message};
@@ -151,10 +151,13 @@ impl Node {
         let slot = outgoing.commit.key.slot();
         let awaited = cluster.placement.owners(slot).filter(may_trust_copy).count();
         let wait_until = outgoing.first_sent.plus(self.options.guarded_wait_ms());
+        // The count does not say which owner is missing. After a cut, the links return one by one, so
+        // the executor may have waited for another owner than this node would.
+        let is_cut_short = outgoing.deadline.since(now) <= EARLY_ANSWER_MS;
         // A second sign-out everywhere would end the logins since the first. Its deadline is long.
         let must_wait = is_guarded(cluster, Requester::Local(outgoing.ticket), &outgoing.commit)
             && !matches!(outgoing.commit.lifecycle, Lifecycle::EndAll(_))
-            && awaited > usize::from(receipt.report.got);
+            && (is_cut_short || awaited > usize::from(receipt.report.got));
         if !must_wait || wait_until <= now {
             return self.finish_forward(number, CommitOutcome::Done(receipt));
         }

@@ -266,6 +266,28 @@ fn a_sole_creation_waits_for_the_first_owner_as_long_as_a_write_does() {
     assert_eq!(net.try_commit(owners[1], creation), CommitOutcome::TooManySessions);
 }
 
+/// Tests rule sole-session (D14): in the later rounds, the survivors know that the first owner is
+/// silent, and have not heard from each other lately.
+#[test]
+fn the_survivors_of_a_crash_create_one_sole_session() {
+    let mut net = Net::synced(4);
+    let lock = user("lock");
+    let owners = net.owners(0, lock.key());
+    net.crash(owners[0]);
+    net.run_ms(100);
+    for round in 0..4 {
+        let mut asked = Vec::new();
+        for (number, &host) in (3 * round..).zip(&owners[1..]) {
+            let creation = session_of(&mut net, host, &lock, number, SOLE);
+            asked.push((host, creation.key, net.ask(host, Commit { level: Ack::One, ..creation })));
+        }
+        let begun = begun_sessions(&mut net, &asked);
+        assert_eq!(begun.len(), 1, "round {round}");
+        net.log_out(owners[1], begun[0], Ack::One);
+        net.run_ms(100);
+    }
+}
+
 /// Tests rule tombstone-until-expiry (T6).
 #[test]
 fn bound_expired_kept_ms() {

@@ -90,6 +90,21 @@ fn an_executor_without_a_port_does_not_shorten_the_wait_of_a_forwarded_write() {
     check_forwarded_write(&[1, 2], 5 * ACK_TIMEOUT_MS);
 }
 
+/// Tests rule ack-level (C1): the one owner that has acknowledged is not the one that the sender hears.
+#[test]
+fn bound_early_answer_ms() {
+    let (mut net, key) = Net::owned_by(4, 3, &[0, 1, 2]);
+    (0..4).for_each(|host| need_peers(&mut net, host, 1));
+    net.set_link(2, 3, false);
+    net.run_ms(SUSPECT_MS);
+    net.isolate(1);
+    let ticket = write_within(&mut net, 3, key, 2 * FORWARD_RETRY_MS);
+    net.done(3, ticket);
+    let read = net.ask_open(1, key, None);
+    net.reconnect();
+    assert!(has_write(&net.opened(1, read)));
+}
+
 fn check_forwarded_write(hosts_with_port: &[usize], timeout_ms: u64) {
     let (mut net, key) = Net::owned_by(3, 2, &[0, 1]);
     hosts_with_port.iter().for_each(|host| need_peers(&mut net, *host, 1));
