@@ -83,7 +83,7 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
     }
     let mut calls = send(cluster, &clients)?;
 
-    // By then, an expiry that a script has left behind has taken its key.
+    // By then, a key with a wrong, short expiry has vanished.
     sleep(4 * SECOND);
     let mut readers = Vec::new();
     for (number, race) in races.iter().enumerate() {

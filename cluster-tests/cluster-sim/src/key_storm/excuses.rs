@@ -91,13 +91,10 @@ impl Excuses {
 
     /// True if the call may have run while another one had the turn of its key.
     pub(super) fn may_lack_turn(&self, call: &Call) -> bool {
-        let names = ["DEL", "HDEL", "HINCRBY", "INCR", "SADD", "SREM"];
-        let may_proceed = names.iter().any(|name| call.commands.starts_with(name));
-        let may_have_given_up = may_proceed && self.end_of(call) > call.sent + SECOND;
         let Some(Disruption { fault, ended, .. }) = self.disruption_of(call) else { return false };
         match fault {
             // The restart is a join.
-            Fault::Crash => may_have_given_up || self.end_of(call) >= ended,
+            Fault::Crash => self.end_of(call) >= ended,
             // Lost packets make a node seem frozen.
             Fault::Pause | Fault::Loss | Fault::Join | Fault::Leave => true,
         }

@@ -1,9 +1,12 @@
 //! Two releases in one cluster: the previous one, from git history, and the current source.
 
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use protocol::wire::WIRE_VERSION_MIN;
+use test_support::resp::{Reply, RespClient};
 
 use super::load_test::{start_founders, wait_for_voters};
 use super::untouched_sessions::UntouchedSessions;
@@ -12,12 +15,15 @@ use crate::client::Client;
 use crate::cluster::{Cluster, Nodes as _, Setup, node_name};
 use crate::compat::Release;
 use crate::node_program::NodeProgram;
-use crate::wait::TIMEOUT;
+use crate::wait::{IsOver, TIMEOUT, in_background};
 
 const NODES: usize = 3;
 
 /// Users who stay signed in with a refresh token. Every second one signs out before the upgrade.
 const REMEMBERED_USERS: usize = 30;
+
+/// The keys for which the ports of both releases race. Each release decides some of them.
+const RACED_KEYS: usize = 30;
 
 /// When the leader is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +52,10 @@ fn upgrade(release: &Release, run: &ScenarioRun<'_>) -> Result<ScenarioReport> {
     on_released_cluster(release, run, setup, |test, released| {
         replace_all(test, current, Leader::First)?;
         replace_all(test, released, Leader::Last)?;
+        replace(test, 0, current)?;
+        if run.settings.mode == Mode::AllToAll {
+            use_mixed_ports(test.cluster)?;
+        }
         change_mixed_members(test, [released, current])?;
         replace_all(test, current, Leader::Last)
     })
@@ -79,7 +89,7 @@ fn on_released_cluster(
     // With a Redis port, the nodes serve only with a quorum. The other mode has the library alone.
     if run.settings.mode == Mode::AllToAll {
         for node in 0..NODES + setup.joining_later {
-            let socket = cluster.path(&format!("redis{node}"));
+            let socket = redis_socket(&cluster, node);
             let port = ("REPLICA__RESP__LISTEN", format!("unix:{}", socket.display()));
             cluster.set_variables(node, [port, ("REPLICA__APP__CONTRACT", "true".to_owned())]);
         }
@@ -153,10 +163,51 @@ fn start_as(test: &mut LoadTest<'_>, node: usize, program: &NodeProgram) -> Resu
     })
 }
 
+fn redis_socket(cluster: &Cluster, node: usize) -> PathBuf {
+    cluster.path(&format!("redis{node}"))
+}
+
+/// A client on each node sends the same commands at once. Every increment must count, and `SET NX`
+/// must have one winner.
+fn use_mixed_ports(cluster: &Cluster) -> Result<()> {
+    const ADD: &str = "redis.call('INCR', KEYS[1]) return redis.call('EXPIRE', KEYS[1], 1800)";
+    let sockets = Vec::from_iter((0..NODES).map(|node| redis_socket(cluster, node)));
+    let connect = |node: usize| {
+        let stream = UnixStream::connect(&sockets[node])?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        anyhow::Ok(RespClient::new(stream))
+    };
+    let race = |node: usize, _: IsOver<'_>| {
+        let (mut client, mut locks) = (connect(node)?, 0);
+        for key in 0..RACED_KEYS {
+            locks += usize::from(client.run(&format!("SET lock{key} 1 NX"))? == Reply::ok());
+            let counter = format!("count{key}");
+            let add = format!("INCR {counter}");
+            let mut replies = vec![client.call(["EVAL", ADD, "1", &counter])?];
+            for line in [&add, "MULTI", &add, &format!("HSET hash{key} {node} 1"), "EXEC"] {
+                replies.push(client.run(line)?);
+            }
+            ensure!(!replies.iter().any(|reply| reply.is_error("")), "{counter}: {replies:?}");
+        }
+        Ok(locks)
+    };
+    let locks = in_background(NODES, race, || ()).0.into_iter().sum::<Result<usize>>()?;
+    ensure!(locks == RACED_KEYS, "{RACED_KEYS} locks have had {locks} holders");
+    for node in 0..NODES {
+        let mut client = connect(node)?;
+        for key in 0..RACED_KEYS {
+            for (line, expected) in [("GET count", 3 * NODES), ("HLEN hash", NODES)] {
+                let reply = client.run(&format!("{line}{key}"))?.to_string();
+                ensure!(reply == expected.to_string(), "{line}{key} is {reply}, not {expected}");
+            }
+        }
+    }
+    Ok(())
+}
+
 /// In a cluster of both releases, a node of each joins, is drained, and is removed after a crash.
 fn change_mixed_members(test: &mut LoadTest<'_>, programs: [&NodeProgram; 2]) -> Result<()> {
     let [released, current] = programs;
-    replace(test, 0, current)?;
     let extra = NODES;
     for program in programs {
         start_as(test, extra, program)?;

@@ -531,6 +531,20 @@ mod tests {
     }
 
     #[test]
+    fn what_may_take_or_free_a_lock_follows_what_may_save_a_session() {
+        let order = |line: &'static str| {
+            let request = resp::Request::new(line.split(' ').map(Bytes::from).collect()).unwrap();
+            Order::of(&Command::parse(request).unwrap())
+        };
+        for line in ["SET k v", "SETEX k 9 v", "HSET k f v", "HMSET k f v"] {
+            assert!(order(line) == Order::Saves, "{line}");
+        }
+        for line in ["DEL k", "SET k v NX", "SETNX k v", "EVAL x 1 k", "EVAL x 2 k l"] {
+            assert!(order(line) == Order::FollowsSaves, "{line}");
+        }
+    }
+
+    #[test]
     fn a_command_without_a_name_runs_alone() {
         let mut script = Scripted::default();
         let slow = script.submit(&[], 1);

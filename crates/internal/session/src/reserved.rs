@@ -112,5 +112,6 @@ pub const PORT_NAMESPACE: &str = "resp.16";
 /// Makes a creation fail if the user has a live session.
 pub const SOLE: &str = "replica.sole";
 
-/// No key has this register. A commit whose last edit removes it fails while its key is locked.
+/// No key has this register. A commit whose last edit removes it fails while its key is locked. The
+/// name is part of the wire, so it cannot say that.
 pub const UNLESS_LOCKED: &str = "replica.intent";

@@ -16,8 +16,8 @@ use crate::support::{program, run_ok};
 
 pub const MODES: [&str; 2] = ["all-to-all", "primary-backup"];
 
-/// While a node seems silent, a deletion or an addition waits this long for its turn. No command
-/// gives up sooner.
+/// A node that gets no processor for this long seems silent, and loses its locks. No command fails
+/// sooner.
 pub const TURN_WAIT: Duration = Duration::from_secs(1);
 
 /// Deletes a key that holds a token, as the release of most locks does.
