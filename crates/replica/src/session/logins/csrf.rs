@@ -38,8 +38,8 @@ impl Session {
     ///
     /// For a signed-in user it stays valid after [`renew`](Self::renew), and when a
     /// [remembered](crate::SignIn::remember) visitor gets a new session. It becomes invalid at a
-    /// sign-in, a sign-out, [`sign_out_others`](Self::sign_out_others), and when an anonymous
-    /// session is renewed.
+    /// sign-in, a sign-out, [`sign_out_others`](Self::sign_out_others),
+    /// [`change_stamp`](Self::change_stamp), and when an anonymous session is renewed.
     #[must_use]
     pub fn csrf_token(&self) -> String {
         let repository = self.repository();
