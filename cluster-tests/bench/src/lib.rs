@@ -7,4 +7,4 @@ mod ratio;
 
 pub use output::{Output, Results};
 pub use progress::Progress;
-pub use ratio::Ratio;
+pub use ratio::{Ratio, geometric_mean};

@@ -47,6 +47,11 @@ impl fmt::Display for Ratio {
     }
 }
 
+/// The mean whose quotients are the [`Ratio`]s of the same rounds. `None` without figures.
+pub fn geometric_mean(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
+    Ratio::of(figures.into_iter().map(|figure| (figure, 1.0))).map(|ratio| ratio.value)
+}
+
 /// Beyond the table, the first terms of the series in 1 ÷ `degrees` are exact to 0.002.
 fn t_quantile(degrees: usize) -> f64 {
     let inverse = 1.0 / degrees as f64;
@@ -74,6 +79,14 @@ mod tests {
         for (degrees, quantile) in [(11, 2.201), (30, 2.042), (120, 1.980)] {
             assert!((t_quantile(degrees) - quantile).abs() < 0.003, "{degrees}");
         }
+    }
+
+    #[test]
+    fn the_quotient_of_two_means_is_their_ratio() {
+        let pairs = [(10.0, 20.0), (16.0, 16.0), (40.0, 17.0)];
+        let own = geometric_mean(pairs.map(|pair| pair.0)).unwrap();
+        let base = geometric_mean(pairs.map(|pair| pair.1)).unwrap();
+        assert!((own / base - Ratio::of(pairs).unwrap().value).abs() < 1e-9);
     }
 
     #[test]

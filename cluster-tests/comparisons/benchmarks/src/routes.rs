@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bench::bars::{self, Bar};
-use bench::{Output, Progress, Ratio, Results};
+use bench::{Output, Progress, Ratio, Results, geometric_mean};
 use clap::{Args, ValueEnum};
 use processes::client::Client;
 use processes::cluster::{Nodes as _, Setup};
@@ -227,10 +227,8 @@ impl Round {
 }
 
 impl Row {
-    fn median(&self, figure: fn(&Round) -> f64) -> f64 {
-        let mut values: Vec<f64> = self.rounds.iter().map(figure).collect();
-        values.sort_unstable_by(f64::total_cmp);
-        values[values.len() / 2]
+    fn mean(&self, figure: fn(&Round) -> f64) -> f64 {
+        geometric_mean(self.rounds.iter().map(figure)).unwrap_or_default()
     }
 
     /// The percentage of the requests that a node has served from its own copy.
@@ -245,7 +243,7 @@ fn markdown(settings: &Settings, rows: &[Row]) -> String {
     let Settings { rounds, seconds, .. } = settings;
     let mut text = format!(
         "{CLIENTS} clients use {NODES} nodes behind HAProxy, and 10 % of the requests write. \
-         The figures are medians of {rounds} rounds of {seconds} s. \
+         The figures are geometric means of {rounds} rounds of {seconds} s. \
          The brackets give the ratio to one Redis, and its 95 % interval.\n\n\
          | | requests per processor second | counting HAProxy too | reach a node with a copy | \
          round trips: read, write, logout |\n|---|---|---|---|---|\n"
@@ -254,7 +252,7 @@ fn markdown(settings: &Settings, rows: &[Row]) -> String {
     for row in rows {
         let _ = write!(text, "| {} |", row.service.title());
         for figure in [Round::per_cpu_second, Round::per_cpu_second_with_balancer] {
-            let _ = write!(text, " {:.0}", row.median(figure));
+            let _ = write!(text, " {:.0}", row.mean(figure));
             if let Some(redis) = redis
                 && row.service != Service::Redis
             {
@@ -282,7 +280,7 @@ fn markdown(settings: &Settings, rows: &[Row]) -> String {
 fn svg(rows: &[Row]) -> Result<String> {
     let mut bars = Vec::new();
     for row in rows {
-        let bar = Bar::new(row.service.title(), row.median(Round::per_cpu_second));
+        let bar = Bar::new(row.service.title(), row.mean(Round::per_cpu_second));
         bars.push(Bar { is_ours: row.service.kind().is_ours(), ..bar });
     }
     bars::svg(&[("Requests per processor second, without HAProxy", bars)])

@@ -1,22 +1,16 @@
 //! What the commands cost that lock their key: counters, a limiter's script, and PHP's session lock.
 
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bench::Progress;
-use processes::cluster::Cluster;
-use processes::node_program::NodeProgram;
-use processes::process::Process;
 use processes::resp::{Reply, RespClient, encode};
-use processes::scenario::Mode;
 use processes::wait::{IsOver, in_background, run_for};
 
-use super::{CLIENTS, KEYS, PIPELINE, Settings, rate, start_cluster};
+use super::Settings;
+use super::store::{FAR, NEAR, Request, Store, plain_set};
 use crate::load::median;
-use crate::relay;
-use crate::servers::{NODES, start_redis};
 
 const LIMITER: &str = "local n = redis.call('INCR', KEYS[1]) \
     redis.call('EXPIRE', KEYS[1], 1800) return n";
@@ -28,30 +22,19 @@ const RELEASE: &str =
 /// How long phpredis 5 waits before it asks for a lock again.
 const LOCK_POLL: Duration = Duration::from_millis(2);
 
-const NEAR: Duration = Duration::from_millis(1);
-const FAR: Duration = Duration::from_millis(10);
 const PARALLEL_REQUESTS: usize = 6;
 const COUNTS_PER_SECOND: usize = 60;
 
-/// A store whose figures make one column.
-enum Store {
-    /// The nodes of the second cluster can be put at a distance.
-    Nodes([(Cluster, Vec<SocketAddr>); 2]),
-    /// With the addresses at which it is [`NEAR`] and [`FAR`].
-    Redis(Vec<Process>, [SocketAddr; 3]),
-}
-
 type Measure = fn(&Store, Duration) -> Result<f64>;
 
-const ROWS: [(&str, Measure); 8] = [
+const ROWS: [(&str, Measure); 7] = [
     ("processor time of an `INCR`, in plain `SET`s", |store, length| {
-        store.in_plain_sets(length, |key| encode(["INCR", &format!("count:{key}")]))
+        in_plain_sets(store, length, |key| vec![encode(["INCR", &format!("count:{key}")])])
     }),
     ("of a script with `INCR` and `EXPIRE`", |store, length| {
-        store.in_plain_sets(length, |key| encode(["EVAL", LIMITER, "1", &format!("limit:{key}")]))
-    }),
-    ("of a `SET` without an expiry, 16 in a pipeline, in µs", |store, length| {
-        Ok(store.processor_time(length, PIPELINE, plain_set)? * 1e6)
+        in_plain_sets(store, length, |key| {
+            vec![encode(["EVAL", LIMITER, "1", &format!("limit:{key}")])]
+        })
     }),
     ("one PHP request with a locked session, in round trips", |store, _| {
         Ok(php_requests(&store.at(FAR)?, 1)?.div_duration_f64(FAR))
@@ -62,8 +45,12 @@ const ROWS: [(&str, Measure); 8] = [
     ("60 `INCR` a second on one counter, at 10 ms: the median, in ms", |store, length| {
         busy_counter(&store.at(FAR)?, length)
     }),
-    ("the same, with all clients on one node", |store, length| {
-        busy_counter(&store.at(FAR)?[..1], length)
+    ("the same, with all clients on the node that is slowest for it", |store, length| {
+        let mut slowest = 0.0_f64;
+        for address in store.at(FAR)? {
+            slowest = slowest.max(busy_counter(&[address], length)?);
+        }
+        Ok(slowest)
     }),
     ("counters that miss their expiry between `SET NX` and `INCR`, at 10 ms, in %", |store, _| {
         late_counters(&store.at(FAR)?)
@@ -71,12 +58,11 @@ const ROWS: [(&str, Measure); 8] = [
 ];
 
 /// Returns the table.
-pub(super) fn run(settings: &Settings, length: Duration) -> Result<String> {
-    let mut stores = vec![("the port", Store::nodes(&NodeProgram::this()?, settings.mode)?)];
-    if let Some(baseline) = &settings.baseline {
-        stores.push(("the baseline", Store::nodes(&NodeProgram::at(baseline), settings.mode)?));
-    }
-    stores.push(("one Redis", Store::redis()?));
+pub(super) fn run(
+    settings: &Settings,
+    stores: &[(&str, Store)],
+    length: Duration,
+) -> Result<String> {
     let names = Vec::from_iter(stores.iter().map(|(name, _)| *name));
     let mut markdown = format!(
         "Three nodes in `{}`, with clients on all of them. The round trip is that between the \
@@ -103,73 +89,8 @@ pub(super) fn run(settings: &Settings, length: Duration) -> Result<String> {
     Ok(markdown)
 }
 
-impl Store {
-    fn nodes(program: &NodeProgram, mode: Mode) -> Result<Self> {
-        Ok(Self::Nodes([
-            start_cluster(program, mode, None)?,
-            start_cluster(program, mode, Some(0))?,
-        ]))
-    }
-
-    fn redis() -> Result<Self> {
-        let (processes, addresses) = start_redis(1)?;
-        let [near, far] = [NEAR, FAR].map(|round_trip| relay::start(addresses[0], round_trip / 2));
-        Ok(Self::Redis(processes, [addresses[0], near?, far?]))
-    }
-
-    /// Where clients connect, with this round trip.
-    fn at(&self, round_trip: Duration) -> Result<Vec<SocketAddr>> {
-        match self {
-            Self::Nodes([_, (cluster, ports)]) => {
-                cluster.delay_all_links(round_trip / 2)?;
-                Ok(ports.clone())
-            }
-            Self::Redis(_, [_, near, far]) => {
-                Ok(vec![if round_trip == NEAR { *near } else { *far }])
-            }
-        }
-    }
-
-    fn in_plain_sets(&self, length: Duration, command: fn(usize) -> Vec<u8>) -> Result<f64> {
-        Ok(self.processor_time(length, 1, command)? / self.processor_time(length, 1, plain_set)?)
-    }
-
-    /// The seconds that all servers spend on one command, for a random key.
-    fn processor_time(
-        &self,
-        length: Duration,
-        pipeline: usize,
-        command: fn(usize) -> Vec<u8>,
-    ) -> Result<f64> {
-        let (servers, addresses): (Vec<&Process>, &[SocketAddr]) = match self {
-            Self::Nodes([(cluster, ports), _]) => {
-                ((0..NODES).map(|node| cluster.process(node)).collect::<Result<_>>()?, ports)
-            }
-            Self::Redis(processes, addresses) => (processes.iter().collect(), &addresses[..1]),
-        };
-        let spent = || servers.iter().map(|server| server.cpu_time()).sum::<Result<Duration>>();
-        let (before, since) = (spent()?, Instant::now());
-        let per_second = rate(CLIENTS, length, |client, is_over| {
-            let mut connection = RespClient::connect(addresses[client % addresses.len()])?;
-            let mut random = fastrand::Rng::with_seed(client as u64);
-            let mut count = 0;
-            while !is_over() {
-                let commands = (0..pipeline).flat_map(|_| command(random.usize(..KEYS)));
-                connection.stream().write_all(&Vec::from_iter(commands))?;
-                for _ in 0..pipeline {
-                    let reply = connection.read()?;
-                    ensure!(!reply.is_error(""), "{reply}");
-                }
-                count += pipeline;
-            }
-            Ok(count)
-        })?;
-        Ok((spent()? - before).as_secs_f64() / (per_second * since.elapsed().as_secs_f64()))
-    }
-}
-
-fn plain_set(key: usize) -> Vec<u8> {
-    encode(["SET", &format!("plain:{key}"), "1"])
+fn in_plain_sets(store: &Store, length: Duration, command: Request) -> Result<f64> {
+    Ok(store.processor_time(length, 1, command)? / store.processor_time(length, 1, plain_set)?)
 }
 
 /// A new name in each call.
@@ -209,7 +130,8 @@ fn php_requests(addresses: &[SocketAddr], parallel: usize) -> Result<Duration> {
 
 /// The median time of an `INCR` in milliseconds. Each has a client of its own, and a random moment.
 fn busy_counter(addresses: &[SocketAddr], length: Duration) -> Result<f64> {
-    let key = unique("busy");
+    let key = "busy";
+    RespClient::connect(addresses[0])?.call(["SET", key, "0"])?;
     let count = (length.as_secs_f64() * COUNTS_PER_SECOND as f64).ceil() as usize;
     let mut random = fastrand::Rng::with_seed(count as u64);
     let starts = Vec::from_iter((0..count).map(|_| length.mul_f64(random.f64())));
@@ -217,7 +139,7 @@ fn busy_counter(addresses: &[SocketAddr], length: Duration) -> Result<f64> {
         let mut connection = RespClient::connect(addresses[number % addresses.len()])?;
         run_for(starts[number]);
         let began = Instant::now();
-        let sum: usize = connection.call(["INCR", &key])?.to_string().parse()?;
+        let sum: usize = connection.call(["INCR", key])?.to_string().parse()?;
         anyhow::Ok((sum, began.elapsed().as_secs_f64() * 1e3))
     };
     let answers = in_background(count, client, || ()).0.into_iter().collect::<Result<Vec<_>>>()?;

@@ -1,6 +1,8 @@
 //! The Redis port beside Redis: reads, replicated writes, a Flask application, and atomic commands.
 
 mod atomic;
+mod quiet;
+mod store;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use bench::bars::{self, Bar};
 use bench::{Output, Progress, Results};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use processes::applications::Application;
 use processes::client::Client;
 use processes::cluster::{Cluster, Nodes as _, Setup};
@@ -23,6 +25,7 @@ use processes::scenario::Mode;
 use processes::wait::{IsOver, in_background, run_for};
 use serde::Serialize;
 
+use self::store::Store;
 use crate::load::median;
 use crate::servers::{Kind, NODES, start_redis};
 
@@ -42,7 +45,7 @@ const BROWSERS: usize = 12;
 /// Compares the Redis port with Redis. Needs the Debian package redis-server, and Python
 #[derive(Debug, Args)]
 pub(crate) struct Settings {
-    /// Interleaved rounds. The results are medians
+    /// Interleaved rounds
     #[arg(long, default_value_t = 11)]
     rounds: usize,
     /// Length of each load, in seconds; about that for GET
@@ -51,17 +54,27 @@ pub(crate) struct Settings {
     /// Size of the values of GET and SET
     #[arg(long, default_value_t = 200)]
     value_bytes: usize,
-    /// Measures only the commands that lock their key
-    #[arg(long)]
-    only_atomic: bool,
-    /// The mode in which those commands are measured
+    /// Makes only this table
+    #[arg(long, value_enum)]
+    only: Option<Table>,
+    /// The mode of the tables atomic and quiet
     #[arg(long, default_value = "all-to-all")]
     mode: Mode,
-    /// Another build of replica-node, such as the last release, on which they are measured too
+    /// Another build of replica-node, such as the last release, for a column of those tables
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Table {
+    /// Reads, writes and Flask, per second
+    Rates,
+    /// The commands that lock their key
+    Atomic,
+    /// Ordinary commands for keys that nobody else uses
+    Quiet,
 }
 
 /// Rates per second.
@@ -78,14 +91,25 @@ type Measure<'a> = &'a dyn Fn(usize) -> Result<f64>;
 pub(crate) fn run(settings: &Settings) -> Result<()> {
     Kind::Redis.check_requirements()?;
     let length = Duration::try_from_secs_f64(settings.seconds).context("--seconds")?;
-    if !settings.only_atomic {
+    let makes = |table| settings.only.is_none_or(|only| only == table);
+    if makes(Table::Rates) || makes(Table::Quiet) {
+        process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
+    }
+    if makes(Table::Rates) {
         run_plain(settings, length)?;
     }
-    settings.output.write_part("resp", "atomic", &atomic::run(settings, length)?)
+    if makes(Table::Atomic) {
+        let table = atomic::run(settings, &Store::all(settings)?, length)?;
+        settings.output.write_part("resp", "atomic", &table)?;
+    }
+    if makes(Table::Quiet) {
+        let table = quiet::run(settings, &Store::all(settings)?, length)?;
+        settings.output.write_part("resp", "quiet", &table)?;
+    }
+    Ok(())
 }
 
 fn run_plain(settings: &Settings, length: Duration) -> Result<()> {
-    process::run_build(Command::new("bash").args([INSTALL, "--install-python"]))?;
     let bytes = settings.value_bytes;
     let (cluster, ports) = start_cluster(&NodeProgram::this()?, Mode::AllToAll, None)?;
     let (_alone, addresses) = start_redis(1)?;

@@ -159,7 +159,7 @@ pub(super) fn markdown(contenders: &[Contender]) -> String {
     for contender in contenders {
         let _ = write!(text, "| {} |", contender.title);
         for (load, title) in &loads {
-            if let Some(value) = contender.median_of(*load, Measurement::per_cpu_second) {
+            if let Some(value) = contender.rate(*load) {
                 let _ = write!(text, " {value:.0}");
             }
             let comparisons = compare(contenders, *load).into_iter();

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bench::{Output, Progress};
+use bench::{Output, Progress, geometric_mean};
 use clap::{Args, ValueEnum as _};
 use processes::node_program::NodeProgram;
 use processes::wait::run_for;
@@ -181,6 +181,11 @@ impl Contender {
 
     fn median_of(&self, load: LoadName, figure: fn(&Measurement) -> f64) -> Option<f64> {
         self.median(|round| round.loads.get(&load).map(figure))
+    }
+
+    /// The requests per processor second. The quotient of two is their paired ratio.
+    fn rate(&self, load: LoadName) -> Option<f64> {
+        geometric_mean(self.measurements(load).map(Measurement::per_cpu_second))
     }
 
     fn measurements(&self, load: LoadName) -> impl Iterator<Item = &Measurement> {

@@ -10,7 +10,7 @@ use processes::wait::run_for;
 use super::loads::LoadName;
 use super::{Contender, Round};
 use crate::crowd::Crowd;
-use crate::load::{Load, Measurement};
+use crate::load::Load;
 use crate::servers::{Kind, Servers};
 
 const VISITORS: u32 = 8_192;
@@ -60,8 +60,7 @@ pub(super) struct PausingTable {
 impl PausingTable {
     pub(super) fn add(&mut self, nodes: usize, contenders: &[Contender]) {
         for contender in contenders {
-            let Some(rate) = contender.median_of(LoadName::Pausing, Measurement::per_cpu_second)
-            else {
+            let Some(rate) = contender.rate(LoadName::Pausing) else {
                 continue;
             };
             let _ = write!(self.rows, "| {nodes} | {} | {rate:.0} |", contender.title);

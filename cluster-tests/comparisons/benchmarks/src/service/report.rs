@@ -14,8 +14,8 @@ use super::{Contender, Propagation, Round, Settings};
 use crate::load::{CONVERGENCE_TIMEOUT, CheckCounts, Measurement};
 use crate::servers::{Kind, NODES};
 
-/// The results of a service: medians of all rounds, and error totals. A figure is `None` if its
-/// load has not run.
+/// The results of a service: geometric means per processor second, medians, and error totals. A
+/// figure is `None` if its load has not run.
 #[derive(Debug, Serialize)]
 struct Row {
     title: String,
@@ -69,13 +69,13 @@ impl Row {
             title: title.clone(),
             kind: *kind,
             requests_per_second: mixed(Measurement::per_second),
-            requests_per_cpu_second: mixed(Measurement::per_cpu_second),
+            requests_per_cpu_second: contender.rate(LoadName::HalfWrites),
             p50_ms: mixed(|it| it.p50_ms),
             p99_ms: mixed(|it| it.p99_ms),
             logins_per_second: logins(Measurement::per_second),
-            logins_per_cpu_second: logins(Measurement::per_cpu_second),
+            logins_per_cpu_second: contender.rate(LoadName::Logins),
             replacing_logins_per_second: replacing(Measurement::per_second),
-            replacing_logins_per_cpu_second: replacing(Measurement::per_cpu_second),
+            replacing_logins_per_cpu_second: contender.rate(LoadName::ReplacingLogins),
             bytes_per_session: *bytes_per_session,
             bytes_per_copy: bytes_per_session.map(|bytes| bytes / copies),
             propagation_ms,
@@ -176,7 +176,7 @@ fn markdown(settings: &Settings, contenders: &[Contender], rows: &[Row]) -> Stri
     };
     let mut text = format!(
         "{clients} clients ({login_clients} for logins), {NODES} nodes ({nodes}), \
-         medians of {rounds} rounds of {seconds} s. In brackets: the ratio to one Redis in the \
+         {rounds} rounds of {seconds} s. In brackets: the ratio to one Redis in the \
          same rounds, and its 95 % interval.\n\n{}",
         loads::markdown(contenders)
     );

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::loads::{self, Comparison, LoadName};
 use super::{Contender, Settings};
-use crate::load::{CheckCounts, Measurement};
+use crate::load::CheckCounts;
 use crate::servers::Kind;
 
 /// The services that run at every size.
@@ -33,7 +33,7 @@ impl SizesTable {
             let comparisons = loads::compare(contenders, load);
             let mut cells = String::new();
             for column in &columns {
-                let Some(rate) = column.median_of(load, Measurement::per_cpu_second) else {
+                let Some(rate) = column.rate(load) else {
                     continue;
                 };
                 let _ = write!(cells, " {rate:.0}; {:.0} µs", 1e6 / rate);
