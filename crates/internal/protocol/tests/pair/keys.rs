@@ -288,6 +288,21 @@ fn the_survivors_of_a_crash_create_one_sole_session() {
     }
 }
 
+/// Tests rule sole-session (D14): the first owner refuses at once, because its clock is wrong.
+#[test]
+fn a_sole_creation_waits_for_the_second_owner_too() {
+    let mut net = Net::synced(3);
+    let lock = user("lock");
+    let owners = net.owners(0, lock.key());
+    net.set_ahead(owners[0], 60_000);
+    net.run_ms(5_000);
+    net.crash(owners[1]);
+    net.run_ms(100);
+    let (creation, began) = (session_of(&mut net, owners[2], &lock, 1, SOLE), net.now);
+    net.commit(owners[2], Commit { level: Ack::Local, ..creation });
+    assert!((STALLED_MS..STALLED_MS + 2 * TICK_MS).contains(&net.now.since(began)));
+}
+
 /// Tests rule tombstone-until-expiry (T6).
 #[test]
 fn bound_expired_kept_ms() {
