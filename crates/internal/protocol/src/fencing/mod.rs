@@ -28,7 +28,7 @@ pub use self::side::Census;
 pub(crate) use self::side::Contacts;
 use self::side::{Link, Side, Surroundings};
 use self::voting::{SHORTAGE_MS_MAX, Voting};
-use crate::limits::index_max;
+use crate::limits::{STALLED_MS, index_max};
 use crate::member_list::{ListReport, ListStanding, ListState, ListedMember, MemberList, PeerNeed};
 use crate::membership::{MemberName, View};
 use crate::unavailable::UnavailableReason;
@@ -60,6 +60,7 @@ pub struct Fencing {
     has_had_majority: bool,
     /// The epoch and the reached members of the last review; `None` after another input.
     reviewed: Option<(u64, BTreeSet<Incarnation>)>,
+    last_review: Time,
     /// The peers that have the present [`report`](Self::report).
     informed: BTreeSet<MemberName>,
     report: ListReport,
@@ -96,6 +97,7 @@ impl Fencing {
             minority_since: None,
             has_had_majority: false,
             reviewed: None,
+            last_review: Time(0),
             informed: BTreeSet::new(),
             report: ListReport::default(),
             silent: Vec::new(),
@@ -118,6 +120,11 @@ impl Fencing {
     pub fn is_starting(&self, now: Time) -> bool {
         let is_brief = |since| now.since(since) < SHORTAGE_MS_MAX;
         !self.has_had_majority && self.minority_since.is_some_and(is_brief)
+    }
+
+    /// True while it reaches too few members, whether it has withdrawn yet or not.
+    pub(crate) const fn is_short_of_peers(&self) -> bool {
+        self.voting.lacking_since.is_some() || self.minority_since.is_some()
     }
 
     /// The members that the shards must hear; `None` unless there are clients without tokens.
@@ -280,6 +287,7 @@ impl Fencing {
 
     /// Decides anew.
     pub(crate) fn review(&mut self, contacts: Contacts<'_>, now: Time) {
+        self.leave_out_stall(now);
         let Contacts { view, own, reached } = contacts;
         let is_known = |(epoch, members): &(u64, _)| *epoch == view.epoch && members == reached;
         let is_at_rest = self.voting.is_at_rest() && self.around.ended.is_empty();
@@ -311,6 +319,18 @@ impl Fencing {
     }
 
     // --- internals ---
+
+    /// The time in which this process has not run does not count towards a shortage of peers. Their
+    /// heartbeats may be waiting in its socket.
+    // Rule serve-with-quorum (G14).
+    fn leave_out_stall(&mut self, now: Time) {
+        let gap_ms = now.since(std::mem::replace(&mut self.last_review, now));
+        if gap_ms > STALLED_MS {
+            for since in self.voting.lacking_since.iter_mut().chain(&mut self.minority_since) {
+                *since = since.plus(gap_ms);
+            }
+        }
+    }
 
     fn review_list(&mut self, contacts: Contacts<'_>, now: Time) {
         let side = Side::of(&self.around, contacts, now);

@@ -434,6 +434,18 @@ fn a_logged_view_gives_no_running_side_a_quorum() {
     assert_eq!(net.serving(), "abc");
 }
 
+#[test]
+fn a_stall_does_not_count_towards_a_shortage() {
+    let mut net = Net::of("ab");
+    net.connect(&["a", "b"]);
+    net.run(SHORTAGE_MS_MAX / 2);
+    net.now = net.now.plus(SHORTAGE_MS_MAX);
+    net.run(TICK_MS);
+    assert_eq!(net.serving(), "ab");
+    net.run(SHORTAGE_MS_MAX / 2 + TICK_MS);
+    assert_eq!(net.serving(), "a");
+}
+
 /// Tests rule log-keeps-list (G17).
 #[test]
 fn a_starting_node_needs_a_quorum_before_its_store_exists_if_it_had_one() {

@@ -28,7 +28,7 @@ pub(super) struct Voting {
     pub(super) standing: ListStanding,
     /// Why this member has had no quorum for too long, if it has not.
     pub(super) lack: Option<UnavailableReason>,
-    lacking_since: Option<Time>,
+    pub(super) lacking_since: Option<Time>,
     seed_watch: SeedWatch,
 }
 

@@ -183,6 +183,12 @@ impl Standing {
         self.review_contact(None, now);
     }
 
+    /// See [`Liveness::begin_idle`]. A shortage of peers needs each tick, or it would take the idle
+    /// time for a stall.
+    pub fn begin_idle(&mut self, now: Time) -> Option<Time> {
+        if self.fencing.is_short_of_peers() { None } else { self.liveness.begin_idle(now) }
+    }
+
     // --- output ---
 
     /// The next event. A shard must doubt before it learns that a peer is lost, or it could confirm

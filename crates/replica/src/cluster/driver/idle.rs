@@ -59,7 +59,7 @@ impl Driver {
         let now = self.clock.now();
         let mut end = None;
         if self.shards.iter().all(|shard| shard.lock().node.may_idle(now)) {
-            end = self.standing().liveness.begin_idle(now);
+            end = self.standing().begin_idle(now);
         }
         if end.is_none() {
             self.idle_period.is_idling.store(false, Ordering::Relaxed);
